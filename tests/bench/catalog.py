@@ -51,9 +51,7 @@ BENCHMARKS = {
         "CPU with two shards beside one", python("bench.shards"), (NODE, "redis-benchmark")
     ),
     "replicated": Benchmark(
-        "CPU of 3, 6 and 12 nodes beside a Redis Cluster",
-        python("bench.replicated"),
-        (NODE, LOADGEN, REDIS_SERVER, "redis-cli"),
+        "CPU with three replicas beside a Redis Cluster", python("bench.replicated"), (NODE, *REDIS)
     ),
     "cluster": Benchmark(
         "CPU and latency with three replicas", python("bench.cluster"), (NODE, LOADGEN, *REDIS)

@@ -32,7 +32,6 @@ use piccolo_schema::time::Moment;
 
 use crate::shard::context::Context;
 use crate::shard::protocol::Kind;
-use crate::shard::protocol::step::Step;
 use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
 use handshake::Handshake;
 use link::{BULK_QUEUED_BYTES_TARGET, Link};
@@ -169,7 +168,7 @@ impl Peers {
 
     /// Whether a peer's handshake shows that it cannot read a request. The simulator sends it
     /// anyway, so that a sender which has not asked for the feature is found; unless the sender may
-    /// have asked before that peer returned, or has meant a `Replace` for its own node.
+    /// have asked before that peer returned.
     #[inline]
     pub(crate) fn cannot_read(
         &self,
@@ -183,7 +182,6 @@ impl Peers {
             && self.lacks(id, SUPPORTED)
             && self.lacks(id, kind.required_feature(body) & SUPPORTED)
             && (self.handshake.hidden_features.is_none()
-                || matches!(Step::decode(body), Some(Step::Replace(_)))
                 || context.features_lost_at.is_some_and(is_recent))
     }
 

@@ -41,4 +41,3 @@ mod transactions;
 mod waiters;
 mod wal;
 mod watch;
-mod watch_transfers;

@@ -24,7 +24,6 @@ interface Problem {
 
 interface ClusterReply {
   hints?: string[];
-  held?: Record<string, HeldReplicas | undefined>;
   home?: { node: string; reason: string };
   service: { slots_unreadable: number };
   security_warnings: string[];
@@ -39,8 +38,6 @@ interface ClusterReply {
   nodes: NodeHealth[];
   disk?: DiskStatus;
 }
-
-type HeldReplicas = Record<"slots" | "keys", number>;
 
 interface ActivityReply {
   per_second: ActivityCounts;
@@ -146,7 +143,6 @@ interface ClusterEvent {
 interface RingReply {
   digest: string;
   ranges: RangeStatus[];
-  ring_leaders?: SlotRangeStatus[];
 }
 
 interface RangeStatus {

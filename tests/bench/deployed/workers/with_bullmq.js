@@ -15,11 +15,7 @@ const queues = urls.map((url, worker) => {
     if (hasNext) await queue.add("job", { number: number + Number(chains) });
     appendFileSync("runs", `${number} ${worker} ${hasNext ? "more" : "last"}\n`);
   }
-  // A failed job ends its chain, which would otherwise show only as a lost job after a long wait.
-  new Worker("mail", perform, options).on("failed", (_, error) => {
-    console.error(error);
-    process.exit(1);
-  });
+  new Worker("mail", perform, options).on("failed", (_, error) => console.error(error));
   return queue;
 });
 

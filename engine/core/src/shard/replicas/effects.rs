@@ -257,8 +257,7 @@ impl<O: Observer> Replicas<O> {
             {
                 return;
             }
-            Body::Stand(last) => {
-                self.send_watch_records(env, slot, to, last);
+            Body::Stand(_) => {
                 if self.damaged.contains(slot) {
                     self.pause_campaigns(slot, env.context.now.moment);
                 }

@@ -24,7 +24,12 @@ use crate::simulation::Path;
 #[cold]
 pub(super) fn start(connections: &mut Connections, slot: Slot) {
     connections.task_queue.spawn(move || async move {
-        let mut runner = Runner { slot, leads_slot: true, members_max: BATCH_MEMBERS_MAX };
+        let mut runner = Runner {
+            slot,
+            leads_slot: true,
+            members_max: BATCH_MEMBERS_MAX,
+            awaited_slots: BTreeSet::new(),
+        };
         while with_queues(|queues, _| queues.count(slot)) > 0 {
             runner.run_batch().await;
         }
@@ -39,6 +44,7 @@ struct Runner {
     leads_slot: bool,
     /// Members that were rolled back form a batch of their own, so that none runs many times.
     members_max: usize,
+    awaited_slots: BTreeSet<Slot>,
 }
 
 impl Runner {
@@ -62,14 +68,13 @@ impl Runner {
             deadline: submissions.iter().map(|it| it.deadline).min(),
             origins: submissions.iter().filter_map(|it| it.origin).collect(),
             locked: locked.ok(),
+            awaited_slots: std::mem::take(&mut self.awaited_slots),
             ..Batch::default()
         };
         let outcome =
             if can_run { coordinator.execute_batch(&mut batch).await } else { batch.failed() };
-        match &outcome {
-            Outcome::Rejected(at @ 1.., _) => self.members_max = *at,
-            Outcome::Committed(replies) => advance_sequences(&submissions[..replies.len()]),
-            _ => {}
+        if let Outcome::Rejected(at @ 1.., _) = outcome {
+            self.members_max = at;
         }
         let mut is_answered = with_queues(|queues, env| match &outcome {
             Outcome::Committed(replies) => {
@@ -81,6 +86,7 @@ impl Runner {
         .into_iter();
         let still_locked =
             slot_to_await(&batch, slot).filter(|_| matches!(outcome, Outcome::Committed(_)));
+        self.awaited_slots = batch.awaited_slots;
         let others = submissions.into_iter().filter(|_| is_answered.next() != Some(true)).collect();
         with_queues(|queues, _| queues.put_back(slot, others));
         if let Some(slot) = still_locked
@@ -117,19 +123,6 @@ impl Runner {
             queues.attract(self.slot, shared_slots(batch), env.context.now.moment);
         }
     }
-}
-
-/// Lets the transactions run that follow these committed ones.
-fn advance_sequences(committed: &[Submission]) {
-    with_shard(|it| {
-        let (sequences, now) = (&mut it.slots.sequences, it.env.context.now.moment);
-        for submission in committed {
-            // A sequence may have expired during the batch.
-            if let Some(position) = submission.position.filter(|at| sequences.is_next(*at)) {
-                sequences.on_executed(position, now, submission.deadline);
-            }
-        }
-    });
 }
 
 /// Begins an attempt, and waits until it has locked the slot.
@@ -178,7 +171,7 @@ fn on_failed(env: &mut ShardEnv, submissions: &[Submission], outcome: &Outcome) 
 }
 
 /// Takes the oldest transaction, and the next ones that can share its batch. They may overtake the
-/// others, except those of their own sequence.
+/// others, since a connection submits one transaction at a time.
 fn take_batch(
     queues: &mut Queues,
     (slots, env): (&mut Slots, &mut ShardEnv),
@@ -187,15 +180,9 @@ fn take_batch(
 ) -> Vec<Submission> {
     let (mut taken, mut postponed) = (Vec::<Submission>::new(), Vec::new());
     let (mut bytes, mut written) = (0, BTreeSet::new());
-    // The next index of each sequence, and whether the previous transaction is in this batch.
-    let mut sequences = BTreeMap::new();
     for _ in 0..members_max {
         let Some(next) = queues.take(env, slot) else { break };
-        let previous = next.position.and_then(|it| sequences.get(&it.id).copied());
-        let is_in_order = next.position.is_none_or(|it| {
-            previous.map_or_else(|| slots.sequences.is_next(it), |(index, _)| index == it.index)
-        });
-        if !is_in_order || next.origin.is_some_and(|it| !slots.is_awaited(&env.context, &it)) {
+        if next.origin.is_some_and(|it| !slots.is_awaited(&env.context, &it)) {
             next.send_back(env);
             continue;
         }
@@ -203,12 +190,8 @@ fn take_batch(
             (first.database, first.resp3) == (next.database, next.resp3)
                 && bytes + next.bytes <= BATCH_BYTES_MAX
         });
-        // A slot checks a watched key against its committed state.
-        let is_taken = fits
-            && !next.member.watched.iter().any(|key| written.contains(&key.slot))
-            && previous.is_none_or(|(_, is_taken)| is_taken);
-        sequences.extend(next.position.map(|it| (it.id, (it.index + 1, is_taken))));
-        if !is_taken {
+        // The watched keys of a round are checked before its first member runs.
+        if !fits || next.member.watched.iter().any(|key| written.contains(&key.slot)) {
             postponed.push(next);
             continue;
         }
