@@ -177,7 +177,8 @@ def test_a_released_node_that_joins_is_watched_or_named():
     check = is_named_as_too_old if is_too_old else is_watched_and_has_databases
     no_groups = "--key-groups=none"
     with cluster(1, no_groups) as (node,), Gateway(node) as rest, watching(rest) as events:
-        node.program = [os.environ["PICCOLO_RELEASED"], *node.program[1:]]
-        node.program.remove(no_groups)
+        unknown = (no_groups, nodes.UNPACED) if is_too_old else (no_groups,)
+        words = [word for word in node.program[1:] if word not in unknown]
+        node.program = [os.environ["PICCOLO_RELEASED"], *words]
         with nodes.joining(node) as newcomer:
             check(node, newcomer, rest, events)
