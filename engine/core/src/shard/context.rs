@@ -192,7 +192,7 @@ impl Context {
     /// Replaces the membership, updates the memory limits, and returns the previous membership.
     pub(crate) fn replace_members(&mut self, members: Arc<Members>) -> Arc<Members> {
         let before = std::mem::replace(&mut self.members, members);
-        if !before.peers.is_empty() && before.features & !self.members.features != 0 {
+        if !before.peers.is_empty() && !self.members.supports(before.features) {
             self.features_lost_at = Some(self.now.moment);
         }
         self.update_memory_limit();
