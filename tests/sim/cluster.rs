@@ -58,6 +58,9 @@ pub struct Host {
     pub worker: Option<&'static str>,
     /// The feature bits that its next process lacks, as an older release would.
     pub unknown_features: u64,
+    /// Whether its next process sends a request that an older node cannot read, and so fails the
+    /// run. Otherwise it refuses the request, as a real node does.
+    pub(crate) sends_unreadable_requests: bool,
     /// The `--compatible-with` of its next process.
     pub compatible_with: Option<Release>,
     /// The memory limit of its next process in bytes, or 0, and the eviction policy.
@@ -114,6 +117,7 @@ impl Host {
             zone: String::new(),
             worker: None,
             unknown_features: 0,
+            sends_unreadable_requests: true,
             compatible_with: None,
             memory: (0, Policy::default()),
             is_in_container: index % 3 == 2,
@@ -144,7 +148,8 @@ impl Host {
         let mut builder = ShardBuilder::new(config);
         builder.keys.clone_from(&self.keys);
         builder.compatible_with = self.compatible_with;
-        builder.hidden_features = Some(self.unknown_features);
+        builder.hidden_features =
+            Some(self.unknown_features).filter(|it| *it != 0 || self.sends_unreadable_requests);
         if self.is_in_container {
             builder.container_bytes = Some(CONTAINER_BYTES as u64);
             builder.derived_limits =

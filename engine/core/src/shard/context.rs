@@ -100,8 +100,6 @@ pub(crate) struct Context {
     pub(crate) shutdown_began_at: Option<Moment>,
     /// Since when blocking commands pop nothing, because the node is about to stop.
     pub(crate) pops_paused_at: Option<Moment>,
-    /// When a member of an older release last joined.
-    pub(crate) features_lost_at: Option<Moment>,
     /// Generates the ids for the attempts of transactions across slots.
     pub(crate) attempt_ids: AttemptIds,
 }
@@ -143,7 +141,6 @@ impl Context {
             uses_functions: false,
             shutdown_began_at: None,
             pops_paused_at: None,
-            features_lost_at: None,
             attempt_ids: AttemptIds::new(me, index),
         };
         context.counters.entry_and_byte_totals.databases =
@@ -192,9 +189,6 @@ impl Context {
     /// Replaces the membership, updates the memory limits, and returns the previous membership.
     pub(crate) fn replace_members(&mut self, members: Arc<Members>) -> Arc<Members> {
         let before = std::mem::replace(&mut self.members, members);
-        if !before.peers.is_empty() && !self.members.supports(before.features) {
-            self.features_lost_at = Some(self.now.moment);
-        }
         self.update_memory_limit();
         before
     }

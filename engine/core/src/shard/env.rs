@@ -48,7 +48,7 @@ impl ShardEnv {
         work: &SlotWorkRequest<'_>,
         validity: Validity,
     ) -> bool {
-        if self.peers.cannot_read(&self.context, node, work.head.kind, work.body) {
+        if self.peers.cannot_read(node, work.head.kind, work.body) {
             let own = Requester { shard: self.context.index, address: ReturnAddress::Own(id) };
             self.reply(own, MALFORMED_REQUEST);
             return true;

@@ -21,7 +21,6 @@ mod traffic;
 pub(crate) mod unauthenticated;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
 
 use piccolo_ring::group::Lane;
 use piccolo_schema::features::{COMPARISONS, DURABLE_VOTERS, SUPPORTED, has};
@@ -47,9 +46,6 @@ use unauthenticated::UnauthenticatedLinks;
 /// messages. After a crash, the messages of thousands of slots take seconds on a slow link, and
 /// longer if they are all repeated five times a second.
 const CONGESTED_BYTES: usize = 2 * Slot::COUNT as usize;
-
-/// How long a simulated sender may rely on having found that all members have a feature.
-const FEATURE_CHECK_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// One shard's links to the other nodes.
 #[derive(Debug)]
@@ -167,22 +163,13 @@ impl Peers {
     }
 
     /// Whether a peer's handshake shows that it cannot read a request. The simulator sends it
-    /// anyway, so that a sender which has not asked for the feature is found; unless the sender may
-    /// have asked before that peer returned.
+    /// anyway, so that a sender which has not asked for the feature is found.
     #[inline]
-    pub(crate) fn cannot_read(
-        &self,
-        context: &Context,
-        id: NodeId,
-        kind: Kind,
-        body: &[u8],
-    ) -> bool {
-        let is_recent = |at| context.now.moment.since(at) < FEATURE_CHECK_AGE_MAX;
+    pub(crate) fn cannot_read(&self, id: NodeId, kind: Kind, body: &[u8]) -> bool {
         !kind.is_from_client()
+            && self.handshake.hidden_features.is_none()
             && self.lacks(id, SUPPORTED)
             && self.lacks(id, kind.required_feature(body) & SUPPORTED)
-            && (self.handshake.hidden_features.is_none()
-                || context.features_lost_at.is_some_and(is_recent))
     }
 
     /// Fails a simulation if this node acts as a release that could not read a peer's request.

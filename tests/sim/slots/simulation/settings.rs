@@ -70,6 +70,8 @@ impl Settings {
             hosts[host].unknown_features = SUPPORTED & !release.features;
         }
         for host in hosts {
+            // Under faults, the older member may return after a sender has asked for a feature.
+            host.sends_unreadable_requests = false;
             host.event_classes = self.event_classes;
             (host.atomicity, host.pipeline_order) = (self.atomicity, self.pipeline_order);
         }
