@@ -124,11 +124,13 @@ struct Report {
   keyCommands @52 :UInt32; # its clients' commands on keys
   routedPercent @53 :UInt8; # the share of them from clients that route by slot
   transactions @54 :UInt32; # its clients' transactions and scripts across slots
-  conflicts @55 :UInt32;   # attempts that met a lock, and members of hot slots' batches
+  conflicts @55 :UInt32;   # attempts that met a lock; only release 0.5.0 reports them
   busyPercent @56 :UInt8;  # of its busiest shard
   homeGeneration @57 :UInt16; # of its claim to lead all slots that it holds; 0 without a claim
   homeReason @58 :UInt8;   # 1 clients, 2 transactions, 3 conflicts
-  vetoesHome @59 :Bool;    # its settings forbid any node to claim
+  vetoesHome @59 :Bool;    # its settings or its ring forbid any node to claim
+  heldSlots @60 :UInt16;   # slots of which it has a replica, as leader or follower
+  heldKeys @61 :UInt64;
 }
 
 struct RelayedReport {

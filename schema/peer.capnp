@@ -110,6 +110,78 @@ struct ShardMessage {
     permitGrant @18 :PermitGrant;     # unanswered (feature bit 56)
     keysUsed @19 :KeysUsed;  # from a follower; it has no answer (feature bit 56)
     cancelRequest @20 :UInt64; # the id of a write whose link has broken (feature bit 57)
+    watchedKeys @21 :WatchedKeys; # unanswered (feature bit 57)
+    sweep @22 :ShardSweep;   # feature bit 57
+    swept @23 :SweptSlots;   # its answer
+    replace @24 :Replace;    # a step of a transaction (feature bit 57)
+    replaced @25 :Replaced;  # the answer
+    submitInSequence @26 :SubmitInSequence; # answered like the step `Submit` (feature bit 57)
+  }
+}
+
+# Replaces an attempt's last calls in one slot (docs/internals/passes.md).
+struct Replace {
+  attempt @0 :Data;
+  number @1 :UInt32;         # how many steps of the attempt the slot has executed
+  undoneCount @2 :UInt32;    # how many earlier calls it rolls back first
+  time @3 :UInt64;           # in Unix milliseconds; 0 for the leader's own
+  calls @4 :List(Call);
+
+  struct Call {
+    body @0 :Data;           # RESP
+    database @1 :UInt8;
+    isUnit @2 :Bool;         # several commands of a MULTI, whose replies form an array
+    resp3 @3 :Bool;
+    isForScript @4 :Bool;
+    ignoresMemory @5 :Bool;
+    beginsMember @6 :Bool;   # blocked clients are served before it
+    isCertain @7 :Bool;      # it depends on no guess
+  }
+}
+
+struct Replaced {
+  stepCount @0 :UInt32;      # 0 if the attempt has got no lock
+  replies @1 :List(Reply);   # to the calls that were executed
+  validCount @2 :UInt32;     # later replies lack the pops of blocked clients
+  obstacle @3 :Obstacle;     # of the first call without a valid reply
+  clock @4 :UInt64;          # the leader's clock, and the keys' nearest expiry times
+  nextExpiry @5 :UInt64;
+  lastExpiry @6 :UInt64;
+
+  struct Reply {
+    body @0 :Data;
+    hasWritten @1 :Bool;
+  }
+
+  enum Obstacle {
+    none @0;
+    conflict @1;
+    refusal @2;
+    wokenClient @3;
+    blockedClient @4;
+  }
+}
+
+# One of a connection's pipelined transactions. It runs only after the previous one.
+struct SubmitInSequence {
+  sequence @0 :Data;
+  index @1 :UInt32;
+  count @2 :UInt32;
+  body @3 :Data;             # RESP
+  isUnit @4 :Bool;           # a MULTI, not one command
+  resp3 @5 :Bool;
+}
+
+# A slot's WATCH records, from a leader that resigns to its successor.
+struct WatchedKeys {
+  era @0 :UInt64;
+  last @1 :UInt64;         # the packed version of the last change in the sender's term
+  records @2 :List(Record);
+
+  struct Record {
+    database @0 :UInt8;
+    hash @1 :UInt64;       # of the key
+    token @2 :UInt64;
   }
 }
 
@@ -199,6 +271,25 @@ struct SlotAnswers {
   counts @0 :List(UInt32); # 0xffffffff: the slot needs a request of its own
   replies @1 :List(Data);
   versions @2 :List(UInt64);
+}
+
+# Reads a set of slots of a shard; see schema/src/shard_message/shard_sweep.rs.
+struct ShardSweep {
+  database @0 :UInt8;
+  slots @1 :Data;          # a bitmap
+  union {
+    count @2 :Void;
+    findEmpty @3 :Void;
+    keys @4 :Data;         # a glob pattern
+  }
+}
+
+struct SweptSlots {
+  slots @0 :Data;          # a bitmap of the slots that need no further request
+  keyCount @1 :UInt64;     # in those slots
+  matchingSlots @2 :List(UInt16);
+  matchingKeys @3 :List(Data); # a RESP array for each matching slot
+  isPartial @4 :Bool;      # a further request would cover more slots
 }
 
 # The clients that are blocked on only one slot, after the uncommitted writes of an attempt.

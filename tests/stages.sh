@@ -375,6 +375,12 @@ stage_transactions() {
   python3 -m tests.system.load.transactions --sync everysec
 }
 
+stage elastic-jobs full nodes "BullMQ across slots while three nodes grow to six and back (root)"
+stage_elastic_jobs() {
+  need_root
+  python3 -m tests.system.load.elastic_jobs
+}
+
 stage sentinel-jobs full nodes "job queues with Sentinel addresses while their node is killed"
 stage_sentinel_jobs() { python3 -m tests.system.load.sentinel_jobs; }
 
@@ -617,6 +623,8 @@ stage deployed full alone "rates with 1 ms between hosts, against their floors (
 stage_deployed() {
   need_root
   python3 -m tests.bench.deployed --valkey "$PICCOLO_VALKEY"
+  python3 -m tests.bench.deployed round-trips --nodes 4 --clients spread --rows job job-multi
+  python3 -m tests.bench.deployed round-trips --nodes 6 --clients spread --rows job job-multi
 }
 
 stage idle-nodes full alone "CPU of 100 idle nodes, at most twice that of Valkey Cluster"

@@ -1,10 +1,16 @@
-//! The requests between shards, and their answers. Each new request is a variant here.
+//! The requests between shards, and their answers. Each new request is a variant here, unless it
+//! borrows its commands, as the steps of batches do.
 
+#[doc(hidden)]
+pub mod batch_step;
 mod blocked_clients;
 mod commit_step;
 mod permits;
+#[doc(hidden)]
+pub mod shard_sweep;
 mod slot_query;
 mod transfer;
+mod watched_keys;
 
 use capnp::message::{Builder, HeapAllocator, Reader, ReaderOptions};
 use capnp::serialize::{self, BufferSegments};
@@ -16,9 +22,12 @@ use crate::peer_capnp::shard_message as wire;
 pub use blocked_clients::BlockedClients;
 pub use commit_step::{AttemptBytes, CommitStep};
 pub use permits::{Permit, PermitGrant, PermitRequest};
+use shard_sweep::{ShardSweep, SweptSlots};
 pub use slot_query::{Question, SlotAnswers, SlotQuery};
 use slot_query::{read_slots, write_slots};
 pub use transfer::{Selection, Transfer, ValuePart, ValueRead};
+#[doc(hidden)]
+pub use watched_keys::WatchedKeys;
 
 /// Enough for most messages. The default would clear 8 KiB for each.
 const FIRST_SEGMENT_WORDS: u32 = 32;
@@ -76,6 +85,15 @@ pub enum ShardMessage {
     /// The sender's write with this id must not start any more. The answer is the error `UNKNOWN`.
     #[doc(hidden)]
     CancelRequest(u64),
+    /// The WATCH records of the request's slot, for its next leader. It has no answer.
+    #[doc(hidden)]
+    WatchedKeys(WatchedKeys),
+    /// Counts or lists the keys in a set of slots of one shard.
+    #[doc(hidden)]
+    Sweep(ShardSweep),
+    /// The answer to `Sweep`.
+    #[doc(hidden)]
+    Swept(SweptSlots),
 }
 
 impl ShardMessage {
@@ -101,7 +119,9 @@ impl ShardMessage {
             | Self::RenewLocks(_)
             | Self::LocksRenewed => RELEASE_0_5,
             Self::CommitStep(..) => PARALLEL_COMMIT,
-            Self::CancelRequest(_) => RELEASE_0_6,
+            Self::CancelRequest(_) | Self::WatchedKeys(_) | Self::Sweep(_) | Self::Swept(_) => {
+                RELEASE_0_6
+            }
         }
     }
 
@@ -125,6 +145,9 @@ impl ShardMessage {
             | Self::PermitGrant(_)
             | Self::RenewLocks(_)
             | Self::CancelRequest(_)
+            | Self::WatchedKeys(_)
+            | Self::Sweep(_)
+            | Self::Swept(_)
             | Self::LocksRenewed => false,
             Self::Transfer(transfer) => matches!(transfer, Transfer::Write { .. }),
             Self::CommitStep(_, step) => matches!(step, CommitStep::Stage { .. }),
@@ -142,6 +165,9 @@ impl ShardMessage {
         let list_bytes = match self {
             Self::QuerySlots(query) => query.command.len() + 2 * query.slots.len(),
             Self::SlotAnswers(answers) => 4 * answers.counts.len(),
+            Self::Sweep(ShardSweep { slots, .. }) | Self::Swept(SweptSlots { slots, .. }) => {
+                slots.len()
+            }
             _ => 0,
         };
         let words = FIRST_SEGMENT_WORDS + (list_bytes / 8) as u32;
@@ -155,6 +181,9 @@ impl ShardMessage {
             Self::RenewRequest(id) => root.set_renew_request(*id),
             Self::RequestRenewed(is_renewed) => root.set_request_renewed(*is_renewed),
             Self::CancelRequest(id) => root.set_cancel_request(*id),
+            Self::Sweep(sweep) => sweep.write(root.init_sweep()),
+            Self::Swept(swept) => swept.write(root.init_swept()),
+            Self::WatchedKeys(keys) => keys.write(root.init_watched_keys()),
             Self::KillScripts { functions } => root.set_kill_scripts(*functions),
             Self::ScriptsKilled(has_killed) => root.set_scripts_killed(*has_killed),
             Self::QuerySlots(query) => query.write(root.init_query_slots()),
@@ -194,6 +223,9 @@ impl ShardMessage {
             wire::RenewRequest(id) => Self::RenewRequest(id),
             wire::RequestRenewed(is_renewed) => Self::RequestRenewed(is_renewed),
             wire::CancelRequest(id) => Self::CancelRequest(id),
+            wire::Sweep(it) => Self::Sweep(ShardSweep::read(it.ok()?)?),
+            wire::Swept(it) => Self::Swept(SweptSlots::read(it.ok()?)?),
+            wire::WatchedKeys(it) => Self::WatchedKeys(WatchedKeys::read(it.ok()?)?),
             wire::KillScripts(functions) => Self::KillScripts { functions },
             wire::ScriptsKilled(has_killed) => Self::ScriptsKilled(has_killed),
             wire::QuerySlots(it) => Self::QuerySlots(SlotQuery::read(it.ok()?)?),
@@ -217,6 +249,7 @@ impl ShardMessage {
                 let (attempt, step) = CommitStep::read(it.ok()?)?;
                 Self::CommitStep(attempt, step)
             }
+            wire::Replace(_) | wire::Replaced(_) | wire::SubmitInSequence(_) => return None,
         })
     }
 }
@@ -226,10 +259,18 @@ fn open(bytes: &[u8]) -> Option<Reader<BufferSegments<&[u8]>>> {
     serialize::read_message_from_flat_slice(&mut bytes.strip_prefix(TAG)?, options).ok()
 }
 
+/// `part`, which a reader has lent for less than the lifetime of the `body` that holds it.
+fn borrow_from<'a>(body: &'a [u8], part: &[u8]) -> Option<&'a [u8]> {
+    if part.is_empty() {
+        return Some(&[]);
+    }
+    body.get(part.as_ptr().addr().checked_sub(body.as_ptr().addr())?..)?.get(..part.len())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{Term, Version};
+    use crate::ids::{Era, Term, Version};
     use crate::time::Moment;
 
     #[test]
@@ -270,7 +311,23 @@ mod tests {
             ShardMessage::SlotsNotLed(Slot::all().take(3).collect()),
             ShardMessage::RenewRequest(u64::MAX),
             ShardMessage::RequestRenewed(true),
+            ShardMessage::Sweep(ShardSweep {
+                read: shard_sweep::SweepRead::Keys(b"*".into()),
+                database: Database::FIRST,
+                slots: vec![1, 2],
+            }),
+            ShardMessage::Swept(SweptSlots {
+                slots: vec![1, 2],
+                key_count: 3,
+                matches: vec![(permit.slot, b"keys".into())],
+                is_partial: true,
+            }),
             ShardMessage::CancelRequest(u64::MAX),
+            ShardMessage::WatchedKeys(WatchedKeys {
+                era: Era(2),
+                last: permit.version,
+                records: vec![((Database::FIRST, 6), u64::MAX)],
+            }),
             ShardMessage::KillScripts { functions: true },
             ShardMessage::ScriptsKilled(true),
             ShardMessage::CheckBlockedClients(Slot::new(7).unwrap(), [9; 26]),

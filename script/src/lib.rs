@@ -18,6 +18,8 @@ mod tests;
 
 pub use crate::deprecated::root::*;
 pub use header::{FunctionFlags, Header};
+#[doc(hidden)]
+pub use libraries::LogLine;
 pub use luau::MEMORY_BYTES_MAX;
 pub use machine::{
     Code, FunctionCode, Input, Machine, Registration, ResumableRun, STACK_BYTES, Script,

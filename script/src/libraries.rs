@@ -9,6 +9,8 @@ mod cmsgpack;
 mod redis;
 mod structs;
 
+pub use redis::LogLine;
+
 pub use base::TEXT_BYTES_MAX;
 pub(crate) use base::{CompiledLibrary, compile, compile_library};
 

@@ -1,6 +1,7 @@
 //! The state of one script run: its host, its settings, and its abort reason.
 
 use crate::MemoryLimit;
+use crate::libraries::LogLine;
 use crate::luau::{STEPS_PER_ABORT_CHECK, Stack, Value};
 
 /// The error reply of a function that is aborted for a write to a frozen table.
@@ -35,6 +36,12 @@ pub trait Host {
     /// The error that aborts the script now, if any; the script cannot catch it. Called every few
     /// steps, and after a command has failed.
     fn end(&mut self) -> Option<String>;
+
+    /// Takes a line of `redis.log`.
+    #[doc(hidden)]
+    fn log(&mut self, line: LogLine) {
+        line.write();
+    }
 }
 
 /// The error that a native function raises.

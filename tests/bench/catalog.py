@@ -51,7 +51,9 @@ BENCHMARKS = {
         "CPU with two shards beside one", python("bench.shards"), (NODE, "redis-benchmark")
     ),
     "replicated": Benchmark(
-        "CPU with three replicas beside a Redis Cluster", python("bench.replicated"), (NODE, *REDIS)
+        "CPU of 3, 6 and 12 nodes beside a Redis Cluster",
+        python("bench.replicated"),
+        (NODE, LOADGEN, REDIS_SERVER, "redis-cli"),
     ),
     "cluster": Benchmark(
         "CPU and latency with three replicas", python("bench.cluster"), (NODE, LOADGEN, *REDIS)

@@ -1,43 +1,56 @@
-"""CPU per command of three nodes with three replicas, beside a Redis Cluster with as many.
+"""CPU per command of 3, 6 and 12 nodes, beside a Redis Cluster with as many primaries.
 
-The Redis Cluster has three primaries with two replicas each. It and Piccolo's cluster ports serve
-`redis-benchmark --cluster`, which puts the keys of each primary into one slot. Without `--cluster`
-the client uses all slots, through the client port of one node. CPU time covers all processes.
-Cluster clients keep leaders spread. A second cluster has none, so its leaders gather.
+Each primary has two replicas. `loadgen` sends random keys of all slots, as a cluster client. With
+three nodes it also uses one node's client port, both with spread leaders and with leaders that have
+gathered there. CPU time covers all processes.
 
-  python3 -m tests.bench.replicated [--only GET] [--rounds 7] [--baseline OTHER_PICCOLO]
+  python3 -m tests.bench.replicated [--nodes 12] [--only GET] [--baseline OTHER_PICCOLO]
 """
 
 import argparse
 import contextlib
 import dataclasses
-from collections.abc import Sequence
+import itertools
+import json
+import subprocess
+from collections.abc import Iterator, Sequence
 
 from tests.bench.deployed.warm_up import GATHERED_PERCENT_MIN
+from tests.bench.elastic import await_balance
 from tests.bench.samples import Rounds
-from tests.bench.subjects import ONE_SHARD
-from tests.bench.workloads import RANDOM, VALUE, Workload, cpu_us
+from tests.bench.subjects import ONE_SHARD, SPREAD_FLAG
 from tests.harness import goals
-from tests.harness.nodes import Node, Server, cluster, redis_cluster
-from tests.harness.project import PICCOLO
+from tests.harness.nodes import DEFAULT_REPLICAS, UNPACED, Node, Server, cluster, redis_cluster
+from tests.harness.project import LOADGEN, PICCOLO, REDIS_SERVER
+from tests.harness.usage import cpu_s
 from tests.harness.waiting import PATIENCE, until
 
-# With --cluster, redis-benchmark replaces this with a hash tag of the connection's primary.
-TAG = "{tag}"
-PRIMARIES = 3
-SET = Workload(f"SET key:{TAG}{RANDOM} {VALUE}")
-LPUSH = Workload(f"LPUSH list:{TAG}{RANDOM} {VALUE}", key_share=0.03)
-# The workload, the pipeline depth, and the goals for the cluster port and the client port.
-ROWS = {
-    "SET, pipeline 16": (SET, 16, (0.5, 0.7)),
-    "GET, pipeline 16": (Workload(f"GET key:{TAG}{RANDOM}", call_share=2), 16, (0.5, 1.0)),
-    "LPUSH, pipeline 16": (LPUSH, 16, (0.6, 0.8)),
-    "SET, pipeline 1": (dataclasses.replace(SET, call_share=0.15), 1, (0.85, 1.3)),
-}
-# Random writes for each key before the first round. Then 95 % of the keys exist.
-WRITES_PER_KEY = 3
+CLIENTS_PER_NODE = 4
 # The most CPU time relative to --baseline.
 BASELINE_RATIO_MAX = 1.05
+PORTS = CLUSTER_PORT, CLIENT_PORT, HOME_NODE = "cluster port", "client port", "home node"
+
+
+@dataclasses.dataclass(frozen=True)
+class Row:
+    # The flag of `loadgen run` that selects the command.
+    load: str
+    pipeline: int
+    # Of --calls.
+    call_share: float
+    # The most CPU time relative to the Redis Cluster.
+    cluster_port_goal: float
+    client_port_goal: float
+
+
+SET, GET, LPUSH = "--ratio=set=1", "--ratio=get=1", "--command=LPUSH list:__key__ __data__"
+ROWS = {
+    "SET, pipeline 16": Row(SET, 16, 1, 0.9, 0.7),
+    "SET, pipeline 1": Row(SET, 1, 0.15, 1.0, 1.3),
+    "GET, pipeline 16": Row(GET, 16, 2, 0.9, 1.0),
+    "GET, pipeline 1": Row(GET, 1, 0.3, 1.0, 1.3),
+    "LPUSH, pipeline 16": Row(LPUSH, 16, 0.5, 0.9, 0.8),
+}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -46,12 +59,15 @@ class Subject:
     port: int
     has_cluster_client: bool
 
-    def cpu_us(self, workload: Workload, keys: int, calls: int, pipeline: int) -> float:
-        flags = f"-P {pipeline} -p {self.port}"
-        if self.has_cluster_client:
-            return cpu_us(self.servers, workload, keys // PRIMARIES, calls, f"{flags} --cluster")
-        untagged = dataclasses.replace(workload, command=workload.command.replace(TAG, ""))
-        return cpu_us(self.servers, untagged, keys, calls, flags)
+    def cpu_us(self, calls: int, *flags: str) -> float:
+        scheme = "resp+cluster" if self.has_cluster_client else "resp"
+        command = [str(LOADGEN), "run", f"{scheme}://127.0.0.1:{self.port}", *flags]
+        before = cpu_s(self.servers)
+        output = subprocess.check_output([*command, f"--requests={calls}", "--format=json"])
+        seconds = cpu_s(self.servers) - before
+        if json.loads(output)["errors"]["total"]:
+            raise SystemExit(f"loadgen got errors: {output.decode()}")
+        return seconds * 1e6 / calls
 
 
 def is_home(node: Node) -> bool:
@@ -69,45 +85,65 @@ def gather_leaders(node: Node) -> None:
             raise SystemExit("the leaders did not gather")
 
 
+@contextlib.contextmanager
+def started(args: argparse.Namespace, count: int) -> Iterator[dict[str, Subject]]:
+    with contextlib.ExitStack() as stack:
+        redis = stack.enter_context(redis_cluster(count, DEFAULT_REPLICAS - 1, args.valkey))
+        subjects = {"redis": Subject(redis, redis[0].port, True)}
+        for prefix, program in (("", args.piccolo), ("baseline ", args.baseline)):
+            if not program:
+                continue
+            nodes = stack.enter_context(cluster(program, count, [*ONE_SHARD, UNPACED, SPREAD_FLAG]))
+            await_balance(nodes)
+            subjects[prefix + CLUSTER_PORT] = Subject(nodes, nodes[0].ports["cluster-client"], True)
+            if count == DEFAULT_REPLICAS:
+                subjects[prefix + CLIENT_PORT] = Subject(nodes, nodes[0].port, False)
+        if count > DEFAULT_REPLICAS:
+            yield subjects
+            return
+        gathered = stack.enter_context(cluster(args.piccolo, count, [*ONE_SHARD, UNPACED]))
+        gather_leaders(gathered[0])
+        yield subjects | {HOME_NODE: Subject(gathered, gathered[0].port, False)}
+        if not is_home(gathered[0]):
+            raise SystemExit("the load has spread the leaders again; use fewer --calls")
+
+
+def measure(args: argparse.Namespace, count: int) -> None:
+    rows = {f"{count} nodes, {name}": row for name, row in ROWS.items() if args.only in name}
+    rounds, keys = Rounds("cpu_us"), f"--keys={args.keys}"
+    with started(args, count) as subjects:
+        for subject in subjects.values():
+            subject.cpu_us(args.keys, SET, keys, "--dist=seq", "--connections=1", "--pipeline=512")
+        for number, (title, row) in itertools.product(range(args.rounds), rows.items()):
+            flags = [row.load, keys, f"--pipeline={row.pipeline}", f"--seed={number + 1}"]
+            flags.append(f"--connections={CLIENTS_PER_NODE * count}")
+            for name, subject in subjects.items():
+                rounds.add(title, name, subject.cpu_us(int(args.calls * row.call_share), *flags))
+    for title, row in rows.items():
+        print(rounds.describe(title))
+        for port in (port for port in PORTS if port in subjects):
+            goal = row.cluster_port_goal if port == CLUSTER_PORT else row.client_port_goal
+            goals.at_most(f"{title}, {port}", rounds.ratio(title, port, "redis"), goal)
+            if f"baseline {port}" in subjects:
+                ratio = rounds.ratio(title, port, f"baseline {port}")
+                goals.at_most(f"{title}, {port}, over the baseline", ratio, BASELINE_RATIO_MAX)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
+    parser.add_argument("--valkey", default=REDIS_SERVER)
     parser.add_argument("--baseline", help="a second Piccolo program, measured in the same rounds")
+    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 6, 12])
     parser.add_argument("--only", default="", help="a part of the rows' names")
-    parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--keys", type=int, default=300_000)
-    parser.add_argument("--calls", type=int, default=200_000, help="of one measurement")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--keys", type=int, default=100_000)
+    parser.add_argument("--calls", type=int, default=60_000, help="of one measurement")
     args = parser.parse_args()
-    rows, rounds = [row for row in ROWS if args.only in row], Rounds("cpu_us")
-    with contextlib.ExitStack() as stack:
-        redis = stack.enter_context(redis_cluster(PRIMARIES, 2))
-        subjects = {"redis": Subject(redis, redis[0].port, True)}
-        for prefix, program in (("", args.piccolo), ("baseline ", args.baseline)):
-            if program:
-                nodes = stack.enter_context(cluster(program, 3, ONE_SHARD))
-                ports = nodes[0].ports
-                subjects[f"{prefix}cluster port"] = Subject(nodes, ports["cluster-client"], True)
-                subjects[f"{prefix}client port"] = Subject(nodes, ports["client"], False)
-        gathered = stack.enter_context(cluster(args.piccolo, 3, ONE_SHARD))
-        gather_leaders(gathered[0])
-        subjects["home node"] = Subject(gathered, gathered[0].ports["client"], False)
-        for subject in subjects.values():
-            subject.cpu_us(SET, args.keys, args.keys * WRITES_PER_KEY, 64)
-        for _ in range(args.rounds):
-            for row in rows:
-                workload, pipeline, _ = ROWS[row]
-                for name, subject in subjects.items():
-                    rounds.add(row, name, subject.cpu_us(workload, args.keys, args.calls, pipeline))
-        if not is_home(gathered[0]):
-            raise SystemExit("the load has spread the leaders again; use fewer --calls")
-    for row in rows:
-        print(rounds.describe(row))
-        goals.at_most(f"{row}, home node", rounds.ratio(row, "home node", "redis"), ROWS[row][2][1])
-        for port, goal in zip(("cluster port", "client port"), ROWS[row][2], strict=True):
-            goals.at_most(f"{row}, {port}", rounds.ratio(row, port, "redis"), goal)
-            if args.baseline:
-                ratio = rounds.ratio(row, port, f"baseline {port}")
-                goals.at_most(f"{row}, {port}, over the baseline", ratio, BASELINE_RATIO_MAX)
+    if min(args.nodes) < DEFAULT_REPLICAS:
+        parser.error(f"--nodes must be {DEFAULT_REPLICAS} or more")
+    for count in args.nodes:
+        measure(args, count)
 
 
 if __name__ == "__main__":

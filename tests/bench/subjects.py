@@ -13,6 +13,7 @@ from tests.harness.nodes import Node, Server, Word, cluster, redis_server
 from tests.harness.project import LOADGEN, ROOT
 
 ONE_SHARD = ("--shards=1", "--pin=off")
+SPREAD_FLAG = "--leader-placement=spread"
 
 
 @contextlib.contextmanager

@@ -193,9 +193,11 @@ def cluster(
         yield nodes
 
 
-def joining(seed: Node, name: str = "newcomer") -> contextlib.AbstractContextManager[Node]:
+def joining(
+    seed: Node, name: str = "newcomer", has_disk: bool = False
+) -> contextlib.AbstractContextManager[Node]:
     """One more node with the program and flags of `seed`. It has only just been started."""
-    return _node(name, seed.program, seed)
+    return _node(name, seed.program, seed, has_disk)
 
 
 def settle(nodes: Sequence[Node]) -> None:

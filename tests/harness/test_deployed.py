@@ -109,14 +109,22 @@ def test_one_long_wait_of_another_key_fails_an_overload_that_keeps_its_rate() ->
     assert verdicts(measured) == [True, False]
 
 
-def round_trips(server: str, *values: float) -> list[Sample]:
-    title = cells.ROWS["set"].title
+def round_trips(server: str, *values: float, row: str = "set") -> list[Sample]:
+    title = cells.ROWS[row].title
     return [Sample(workload=title, server=server, figures={"round_trips": n}) for n in values]
 
 
 def test_each_placement_has_its_own_floor_of_round_trips() -> None:
     measured = round_trips(cells.ONE_NODE, 1, 9, 2.5) + round_trips(cells.SPREAD, 1, 9, 2.5)
     assert verdicts(measured) == [False, True]
+
+
+@pytest.mark.parametrize(("multi", "is_met"), [(10, True), (9, False), (mean_ms(15, 0), False)])
+def test_on_six_nodes_the_script_is_judged_only_beside_its_multi(
+    multi: float, is_met: bool
+) -> None:
+    script = round_trips(results.SIX_NODES, 25, row="job")
+    assert verdicts(script + round_trips(results.SIX_NODES, multi, row="job-multi")) == [is_met]
 
 
 def test_a_cell_without_successes_misses_its_floor() -> None:
@@ -130,8 +138,8 @@ def test_only_loads_without_conflicts_share_a_cluster_and_the_slowest_warms_it_u
         [[names[row] for row in group.rows] for group in cells.groups(cells.DEFAULT_ROWS, where)]
         for where in (cells.ONE_NODE, cells.SPREAD)
     )
-    assert one == [["multi-2", "set", "get"], ["multi-one-hot"], ["job"]]
-    assert spread == [["set", "get"], ["multi-2"], ["multi-one-hot"], ["job"]]
+    assert one == [["multi-2", "set", "get"], ["multi-one-hot"], ["job"], ["job-multi"]]
+    assert spread == [["set", "get"], ["multi-2"], ["multi-one-hot"], ["job"], ["job-multi"]]
 
 
 def test_a_warm_up_ends_once_the_last_leader_has_moved() -> None:

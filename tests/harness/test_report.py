@@ -1,12 +1,12 @@
 """The rendering of docs/reference/performance.md and of the README's table."""
 
+import shlex
 from pathlib import Path
 
 import pytest
 
 from tests.bench import samples
 from tests.bench.catalog import BENCHMARKS
-from tests.bench.deployed.cells import ONE_NODE, SPREAD
 from tests.bench.report import pages
 from tests.bench.report.cli import TEMPLATE
 from tests.bench.report.results import Result, SavedResults, Setup
@@ -65,21 +65,35 @@ def test_the_page_names_the_run_and_has_every_section() -> None:
     assert page.count("```\ntests/bench/run some\n```") == len(SECTIONS)
 
 
+def test_an_update_names_its_build_and_keeps_the_other_sections() -> None:
+    template, results = TEMPLATE.read_text(), whole_run()
+    for name, section in SECTIONS.items():
+        results[name]["commands"] = [shlex.join(run.command(False)) for run in section.runs]
+    old, newer = pages.performance(template, results), result(3, "2026-05-06T07:00", "b")
+    newer["commands"] = results["rest"]["commands"]
+    new = pages.updated_performance(template, old, {"rest": newer})
+    [changed] = set(new.split("\n## ")) - set(old.split("\n## "))
+    assert all(fact in changed for fact in ("REST", "| GET | 3.00 |", "2026-05-06"))
+    assert pages.updated_performance(template, new, {}) == new
+    with pytest.raises(pages.RenderError, match=r"have changed: rest$"):
+        pages.updated_performance(template, new.replace("run rest --", "run rest -- --other"), {})
+
+
 def test_every_section_runs_a_listed_benchmark() -> None:
     assert all(run.benchmark in BENCHMARKS for one in SECTIONS.values() for run in one.runs)
 
 
 def test_the_readme_changes_only_between_its_markers() -> None:
     old = (ROOT / "README.md").read_text()
-    times = {"GET": (1, 1.7, 1, 1.2), "SET": (2, 2.7, 4, 2.1)}
+    times = {"GET": (1, 1.7, 1.8, 1, 1.2), "SET": (2, 2.7, 3, 4, 2.1)}
     deployed = result()
     deployed["samples"] = [
         Sample(workload=workload, server=server, figures={"round_trips": value})
         for workload, values in times.items()
-        for server, value in zip((ONE_NODE, SPREAD, "Valkey", "Redis"), values, strict=True)
+        for server, value in zip((*pages.HEADLINE_COLUMNS, "Valkey", "Redis"), values, strict=True)
     ]
     new = pages.readme(old, deployed)
-    assert "| GET | 1.0 | **1.7** | 1.0 |\n| SET | 2.0 | **2.7** | 2.1 |" in new
+    assert "| GET | 1.0 | **1.7** | **1.8** | 1.0 |\n| SET | 2.0 | **2.7** | **3.0** | 2.1 |" in new
     assert new.split(pages.BEGIN)[0] == old.split(pages.BEGIN)[0]
     assert new.split(pages.END)[1] == old.split(pages.END)[1]
     assert pages.readme(new, deployed) == new

@@ -188,7 +188,7 @@ impl World {
     }
 
     /// Sends commands in one packet. A client without a connection first opens one.
-    pub(crate) fn send_pipeline_now(&mut self, index: usize, commands: Vec<(String, Expected)>) {
+    pub fn send_pipeline_now(&mut self, index: usize, commands: Vec<(String, Expected)>) {
         let Client { connection, host, sent, .. } = &mut self.clients[index];
         let open = || self.network.open(&mut self.time, End::Client(index), *host);
         let (connection, mut bytes) = (*connection.get_or_insert_with(open), Vec::new());

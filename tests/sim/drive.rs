@@ -1,5 +1,6 @@
 //! The simulated disk of each host, and the WAL writer thread of each process.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use piccolo_core::node::Persistence;
@@ -26,8 +27,8 @@ const SEGMENT_BYTES: u64 = if Slot::COUNT > 256 { 320 << 10 } else { 16 << 10 };
 /// The most bytes per shard that may be not yet durable.
 const UNSYNCED_BYTES_MAX: u64 = 64 << 10;
 
-/// The most microseconds that the WAL thread and its disk take for a batch of work.
-const WORK_MICROS_MAX: u64 = 4000;
+/// The default of [`Drive::work_micros`].
+const WORK_MICROS: RangeInclusive<u64> = 100..=4000;
 
 /// An fsync time that outlasts every simulation.
 pub const HANGING: Duration = Duration::from_hours(24);
@@ -48,6 +49,8 @@ pub struct Drive {
     /// Replaces the small segments and the low limit of unsynced bytes in the next process. Each
     /// segment costs three blocking fsyncs, which would dominate on a slow disk.
     pub segment_bytes: Option<u64>,
+    /// What the WAL thread and the disk take for a batch of work.
+    pub work_micros: RangeInclusive<u64>,
     /// What each fsync takes in addition to the usual time.
     fsync_time: Duration,
     is_failing: bool,
@@ -198,6 +201,7 @@ impl World {
             stalled_until: Moment(0),
             damaged_text: None,
             segment_bytes: None,
+            work_micros: WORK_MICROS,
             fsync_time: Duration::ZERO,
             is_failing: false,
             user_files: UserFiles::default(),
@@ -233,15 +237,20 @@ impl World {
     }
 
     pub(crate) fn wake_wal(&mut self, host: usize) {
-        let at = self.time.now + self.time.random_micros(100..=WORK_MICROS_MAX);
+        let at = self.time.now + self.random_work_time(host);
         if let Some(wal) = &mut self.instance(host).wal {
             wal.at = wal.at.min(at);
         }
     }
 
+    fn random_work_time(&mut self, host: usize) -> Duration {
+        let drive = self.hosts[host].drive.as_ref();
+        self.time.random_micros(drive.map_or(WORK_MICROS, |it| it.work_micros.clone()))
+    }
+
     /// Runs one iteration of the WAL thread.
     pub(crate) fn run_wal_thread(&mut self, host: usize) {
-        let (now, pause) = (self.time.now, self.time.random_micros(100..=WORK_MICROS_MAX));
+        let (now, pause) = (self.time.now, self.random_work_time(host));
         let (disk, fsync_time) = (self.drive(host).disk.clone(), self.drive(host).fsync_time);
         let instance = self.instance(host);
         let (id, clock, Some(mut wal)) = (instance.id, instance.clock(now), instance.wal.take())

@@ -216,8 +216,8 @@ impl World {
         }
     }
 
-    /// Sends commands to `host` until it leads all slots that it holds. This needs
-    /// [`Self::allow_gathering`], and no other load.
+    /// Sends commands to `host` until it leads all slots. This needs [`Self::allow_gathering`], no
+    /// more nodes than replicas, and no other load.
     pub fn gather_leaders(&mut self, host: usize) {
         let (client, limit) = (self.add_scripted_client(host), Duration::from_secs(30));
         self.run_until("all nodes know the home node", limit, |world| {

@@ -132,6 +132,20 @@ pub struct ExtendedClusterReply {
     /// The settings that would speed up the current load. They do not affect the grade.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hints: Vec<String>,
+    /// What each live member holds, by name. Releases up to 0.5.0 do not report it.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub held: BTreeMap<String, HeldReplicas>,
+}
+
+/// The replicas on one node, whether it leads or follows.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldReplicas {
+    /// Their number.
+    pub slots: u32,
+    /// The keys in them.
+    pub keys: u64,
 }
 
 impl ExtendedClusterReply {
@@ -154,6 +168,7 @@ impl ExtendedClusterReply {
             locator: None,
             survival: None,
             hints: Vec::new(),
+            held: BTreeMap::new(),
         }
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::health::{ClusterReply, ExtendedClusterReply};
 use crate::leaders::{Handover, Home};
-use crate::status::{MemberStatus, RangeStatus};
+use crate::status::{MemberStatus, RangeStatus, SlotRangeStatus};
 
 /// The reply of `GET /v1/cluster/ring`: which nodes should own which slots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +15,18 @@ pub struct RingReply {
     pub digest: String,
     /// The target placement: which nodes should own which slots.
     pub ranges: Vec<RangeStatus>,
+}
+
+/// A [`RingReply`], and the fields that were added after that type was released.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExtendedRingReply {
+    /// The released fields.
+    #[serde(flatten)]
+    pub ring: RingReply,
+    /// The first owner of each slot on the hash ring, if health or load has chosen other leaders.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ring_leaders: Vec<SlotRangeStatus>,
 }
 
 /// The reply of `GET /v1/cluster/ring/locate`: a key's slot, and its intended and current leader.

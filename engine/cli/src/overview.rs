@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use piccolo_admin_api::forecast::Survival;
-use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply};
+use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply, HeldReplicas};
 use piccolo_admin_api::leaders::{Handover, Home};
 use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
 use piccolo_admin_api::service::ServiceStatus;
@@ -39,6 +39,8 @@ pub(super) struct ClusterOverview {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) home: Option<Home>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) held: BTreeMap<String, HeldReplicas>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) versions: BTreeMap<String, String>,
     #[serde(skip)]
     pub(super) slots_served: u32,
@@ -66,6 +68,7 @@ impl ClusterOverview {
             hints: reply.hints,
             handovers: reply.handovers,
             home: reply.home,
+            held: reply.held,
             versions: reply.versions,
             members,
             flags: flags.admin.flags(),

@@ -7,7 +7,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::health::{ClusterReply, HeldReplicas};
 use piccolo_admin_api::leaders::HandoverReason;
 use piccolo_admin_api::service::SERVING_PROBE_PATH;
 use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
@@ -179,11 +179,21 @@ fn draw(
         writeln!(out, "disk     {log} of WAL in {}, {free} free", escaped(&disk.directory))?;
     }
     writeln!(out, "moves    {}\n", describe_progress(&cluster.moves))?;
-    let mut table = Table::new(&["NODE", "STATE", "READY", "SLOTS LED", "KEYS", "MEMORY", "LIMIT"]);
+    let mut table = Table::new(&[
+        "NODE",
+        "STATE",
+        "READY",
+        "SLOTS LED",
+        "HELD",
+        "KEYS LED",
+        "HELD",
+        "MEMORY",
+        "LIMIT",
+    ]);
     let mut members = overview.members_with_health().collect();
     let omitted = if lists_all { 0 } else { summary::select(&mut members) };
     for (member, node) in members {
-        table.row(member_table_row(member, node));
+        table.row(member_table_row(member, node, node.and(overview.held.get(&member.name))));
     }
     table.write(out)?;
     if omitted > 0 {
@@ -233,7 +243,11 @@ fn draw_databases(overview: &ClusterOverview, out: &mut dyn Write) -> std::io::R
     table.write(out)
 }
 
-fn member_table_row(member: &MemberStatus, node: Option<&NodeHealth>) -> [String; 7] {
+fn member_table_row(
+    member: &MemberStatus,
+    node: Option<&NodeHealth>,
+    held: Option<&HeldReplicas>,
+) -> [String; 9] {
     let cell = |format_cell: fn(&NodeHealth) -> String| node.map_or_else(String::new, format_cell);
     let limit = |node: &NodeHealth| match node.memory_limit_bytes {
         0 => String::new(),
@@ -244,7 +258,9 @@ fn member_table_row(member: &MemberStatus, node: Option<&NodeHealth>) -> [String
         member.state.as_str().into(),
         cell(|node| if node.ready { "yes" } else { "no" }.into()),
         cell(|node| node.slots_led.to_string()),
+        held.map_or_else(String::new, |it| it.slots.to_string()),
         cell(|node| node.keys.to_string()),
+        held.map_or_else(String::new, |it| it.keys.to_string()),
         cell(|node| bytes(node.memory_used_bytes)),
         cell(limit),
     ]

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
-use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::OwnedCollection;
-use piccolo_store::keyspace::{Changes, EventClasses, KeyEvent, Keyspace, Lookups};
+use piccolo_store::keyspace::settings::CommandSettings;
+use piccolo_store::keyspace::{Changes, EventClasses, KeyEvent, Keyspace, Lookups, SizeLimits};
 use piccolo_store::records::{self, Record};
 use piccolo_store::{KeyHasher, Tables};
 
@@ -112,7 +112,7 @@ pub struct Copies {
     now: UnixMillis,
     /// The version of the next write. Inserted keys have [`Version::ZERO`].
     version: Version,
-    value_bytes_max: usize,
+    settings: CommandSettings,
     /// What the commands' keyspace events need, if they are collected.
     event_state: Option<Box<(Changes, Lookups)>>,
 }
@@ -120,16 +120,30 @@ pub struct Copies {
 impl Copies {
     /// No keys.
     pub fn new(hasher: KeyHasher) -> Self {
+        Self::with_settings(hasher, &CommandSettings::default())
+    }
+
+    /// No keys, and the settings of a shard.
+    #[doc(hidden)]
+    pub fn with_settings(hasher: KeyHasher, settings: &CommandSettings) -> Self {
+        // No member replicates a copy.
+        let settings = CommandSettings { lacking_features: 0, ..settings.clone() };
         let mut tables = Tables::new();
         tables.select(Database::whole().next().unwrap_or_default());
         let (now, version) = (UnixMillis(0), Version::ZERO);
-        Self { tables, hasher, now, version, value_bytes_max: VALUE_BYTES_MAX, event_state: None }
+        Self { tables, hasher, now, version, settings, event_state: None }
     }
 
     /// Prepares for any commands on the inserted keys, which run at the time `now`.
     pub fn begin_transaction(&mut self, now: UnixMillis, value_bytes_max: usize) {
-        (self.now, self.version, self.value_bytes_max) =
-            (now, Version::unpacked(1), value_bytes_max);
+        self.settings.size_limits.set(SizeLimits::new(value_bytes_max, 0));
+        self.begin_transaction_at(now);
+    }
+
+    /// As [`Self::begin_transaction`], with the size limits of its settings.
+    #[doc(hidden)]
+    pub fn begin_transaction_at(&mut self, now: UnixMillis) {
+        (self.now, self.version) = (now, Version::unpacked(1));
     }
 
     /// Collects the keyspace events of these classes from now on.
@@ -160,9 +174,9 @@ impl Copies {
 
     fn keyspace(&mut self) -> Keyspace<'_> {
         let (changes, lookups) = self.event_state.as_mut().map(|it| (&mut it.0, &mut it.1)).unzip();
-        Keyspace::new(&mut self.tables, self.hasher, self.now, self.version, changes)
+        self.settings
+            .open(&mut self.tables, self.hasher, self.now, self.version, changes)
             .with_lookups(lookups)
-            .with_value_bytes_max(self.value_bytes_max)
     }
 
     /// Adds a key with a value from `VALUE.GET`. A malformed value counts as absent.

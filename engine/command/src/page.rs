@@ -31,7 +31,8 @@ with [`--atomicity all`](../applications/transactions.md#the-exception).
 
 On the cluster port, a key that another node leads gets `-MOVED`, keys in several slots always get
 `-CROSSSLOT`, and \"every slot\" means the slots that the node leads. While leaders are
-[gathered](../operations/monitoring.md#gathered-leaders), each other node serves one slot too.
+[gathered](../operations/monitoring.md#gathered-leaders), each node still serves its slots on the
+ring, and forwards their commands.
 
 In a single-slot database (16 to 31), all keys are in one slot.
 ";

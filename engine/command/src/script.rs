@@ -12,6 +12,8 @@ mod execution;
 pub mod gauges;
 pub(crate) mod info;
 mod locality;
+#[doc(hidden)]
+pub mod repetition;
 pub mod timer;
 
 use std::cell::LazyCell;

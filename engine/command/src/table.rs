@@ -493,8 +493,8 @@ const BASIC: &[Row] = commands! {
         "Watch the given keys to determine execution of the MULTI/EXEC block",
         allows_busy: true,
         key_flags: &["RO"],
-        note: "For an absent key or a stream, `EXEC` may also abort after a change of the slot's \
-            leader, or after [very many other watched keys](limits.md).";
+        note: "For an absent key or a stream, `EXEC` may also abort after a failover, \
+            or after [very many other watched keys](limits.md).";
     "unwatch" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "2.2.0" Session(Unwatch),
         "Forget about all watched keys",
         allows_busy: true;

@@ -43,7 +43,7 @@ impl TimeSource {
 
     /// The next value of TIME: above the previous one unless the clock went back by over a second,
     /// and within the millisecond `now` if possible. Also sets `next_millis_min`.
-    fn next_unix_micros(&self, UnixMillis(now): UnixMillis) -> u64 {
+    pub(crate) fn next_unix_micros(&self, UnixMillis(now): UnixMillis) -> u64 {
         let last = self.last_reply_micros.get();
         let real = self.clock.map_or(now * 1000, |clock| read_clock_after(clock, last));
         let lowest_allowed =

@@ -139,6 +139,8 @@ pub fn node_report(
     report.unreadable = shards.sum(|it| it.service.unreadable_here) as u16;
     report.lacking_disks = shards.sum(|it| it.service.lacking_disks) as u16;
     report.is_out_of_memory = shards.iter().any(|it| it.is_out_of_memory);
+    report.held_slots = shards.sum(|it| it.replicas) as u16;
+    report.held_keys = shards.sum(|it| it.held_keys);
     report.shared_slot = shared_slot_size(shared);
     report.refused_slots = shards.sum(|it| it.refused_slots) as u16;
     report.refused_bytes = shards.sum(|it| it.refused_bytes);

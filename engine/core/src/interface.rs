@@ -13,6 +13,7 @@ use std::sync::Arc;
 use piccolo_schema::ids::NodeId;
 
 use crate::leadership::Leadership;
+use crate::leadership::listing::SlotListing;
 use crate::shard::{Control, Members, TargetPlacement};
 use disks::MemberDisks;
 pub(crate) use report::{ShardReport, ShardReports};
@@ -46,6 +47,8 @@ impl ClusterView {
 pub(crate) struct Conditions {
     pub(crate) disks: MemberDisks,
     pub(crate) leadership: Arc<Leadership>,
+    /// `None` while cluster clients find each slot under its leader.
+    pub(crate) slot_listing: Option<SlotListing>,
     /// The node's previous instance may have made long grants.
     pub(crate) has_earlier_long_grants: bool,
     /// The node's time has yet to be compared with a peer's.

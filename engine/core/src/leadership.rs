@@ -4,6 +4,7 @@
 //! owners by this rank, which gives the order of campaigns. A leader applies the same rank to the
 //! voters that can take over now. Everything else only observes, and fills in a [`Leadership`].
 
+pub(crate) mod listing;
 #[cfg(test)]
 mod tests;
 

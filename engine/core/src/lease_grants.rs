@@ -193,6 +193,19 @@ impl LeaseGrants for PeerLeasesAt<'_> {
 }
 
 #[cfg(test)]
+impl PeerLeases {
+    /// Grants to and from all `peers`, which begin at `now`.
+    pub(crate) fn mutual(peers: impl IntoIterator<Item = NodeId>, now: Moment) -> Self {
+        let grant = |peer| {
+            let lease = PeerLease::new();
+            lease.record_grant(lease.renew_grant(now, Timing::Short), now, Timing::Short);
+            (peer, Arc::new(lease))
+        };
+        Self { by_peer: peers.into_iter().map(grant).collect() }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -213,6 +213,7 @@ impl Shard {
     pub fn set_database_count(&mut self, count: Option<std::num::NonZeroU8>) {
         let locator = &mut self.env.context.locator;
         *locator = locator.clone().with_database_count(count);
+        self.env.context.update_command_settings();
     }
 
     /// Makes the commands about settings and files answer for the Redis that this node replaces.
@@ -411,6 +412,8 @@ impl Shard {
     fn report_tick(&mut self) {
         let (slots, context) = (&self.slots, &mut self.env.context);
         context.report.ticked_at = Some(context.now.moment);
+        let totals = &context.counters.entry_and_byte_totals;
+        context.report.held_keys = (totals.led() + totals.followed()) as u64;
         context.report.inactive_replicas = slots.inactive_replica_count();
         context.report.disk_fault_code = slots.feed.disk.as_ref().map_or(0, |it| it.fault_code());
         context.report.lacks_vote_space = slots.lacks_vote_space(context);

@@ -13,7 +13,9 @@ pub const IS_ENABLED: bool = Slot::COUNT < 16384;
 
 thread_local! {
     static COUNTS: RefCell<BTreeMap<Path, u64>> = const { RefCell::new(BTreeMap::new()) };
+    static HAS_WRONG_GUESSES: Cell<bool> = const { Cell::new(false) };
     static HAS_LOW_THRESHOLDS: Cell<bool> = const { Cell::new(false) };
+    static HAS_NO_OFFERS: Cell<bool> = const { Cell::new(false) };
 }
 
 macro_rules! paths {
@@ -44,7 +46,8 @@ paths! {
         ExecOfLibraries, ExecAtOnce, ExecWithCoordinator, ExecPerSlot, PipelineMemberAlone,
         PipelineBatch, PipelineSequence, HotSlotBatch, ScriptBatch,
         AttemptInOneSlot, AttemptAtLeader, AttemptOnCopies, AttemptInSlots, ForwardedAttempt,
-        ForwardedToBatch, CanceledSubmission,
+        ForwardedToBatch, CanceledSubmission, PipelineAtLeader, BatchWithoutPasses,
+        GuessedReply, UndoneCalls, ReleasedSlot, InterruptedRun, LastRound, StepsAfterCalls,
         SerialCommit, ParallelCommit, CanceledCommit, LockRenewal, AbandonedLocks, RestoredLocks,
         ResolvedIntent, ResolvedStagedIntent, ResolvedDecision,
         DeferredCalls, SkippedEmptyKeys, BlockingMove, JsonMultiSet, ModuleTypeTransfer,
@@ -103,5 +106,51 @@ impl LowThresholds {
 impl Drop for LowThresholds {
     fn drop(&mut self) {
         HAS_LOW_THRESHOLDS.set(false);
+    }
+}
+
+/// Sends long replies without an offer until it is dropped. With `few-slots`, nearly every reply is
+/// long, so requests would take twice the round trips that they take between real nodes.
+#[derive(Debug)]
+pub struct NoOffers(());
+
+impl NoOffers {
+    pub fn enable() -> Self {
+        HAS_NO_OFFERS.set(true);
+        Self(())
+    }
+
+    #[inline]
+    pub(crate) fn is_enabled() -> bool {
+        IS_ENABLED && HAS_NO_OFFERS.get()
+    }
+}
+
+impl Drop for NoOffers {
+    fn drop(&mut self) {
+        HAS_NO_OFFERS.set(false);
+    }
+}
+
+/// Replaces this thread's guesses of replies with wrong ones until it is dropped.
+#[derive(Debug)]
+pub struct WrongGuesses(());
+
+impl WrongGuesses {
+    pub fn enable() -> Self {
+        HAS_WRONG_GUESSES.set(true);
+        Self(())
+    }
+
+    /// The wrong guess with this number, if they are enabled.
+    pub(crate) fn get(number: usize) -> Option<&'static [u8]> {
+        const REPLIES: [&[u8]; 3] = [b":-77\r\n", b"$5\r\nwrong\r\n", b"-ERR wrong\r\n"];
+        (IS_ENABLED && HAS_WRONG_GUESSES.get()).then(|| REPLIES[number % REPLIES.len()])
+    }
+}
+
+impl Drop for WrongGuesses {
+    fn drop(&mut self) {
+        HAS_WRONG_GUESSES.set(false);
     }
 }

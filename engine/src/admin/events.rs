@@ -23,7 +23,7 @@ pub(super) struct ClusterEventHistory(VecDeque<(u64, String)>);
 
 impl ClusterEventHistory {
     /// Adds an event for each change of a member, of pending migration, of the rebalancing pause or
-    /// of the disk state. Drops the oldest beyond `EVENTS_MAX`.
+    /// of the disk state.
     pub(super) fn record_changes(&mut self, before: &Status, after: &Status) {
         let mut texts = describe_member_changes(&before.members, &after.members);
         for topic in [migration_text, rebalancing_pause_text] {
@@ -35,8 +35,13 @@ impl ClusterEventHistory {
             texts.push(describe_disk(&after.name, is.state));
         }
         for text in texts {
-            self.0.push_front((after.uptime_seconds, text));
+            self.record(after.uptime_seconds, text);
         }
+    }
+
+    /// Adds an event, and drops the oldest beyond `EVENTS_MAX`.
+    pub(super) fn record(&mut self, uptime_seconds: u64, text: String) {
+        self.0.push_front((uptime_seconds, text));
         self.0.truncate(EVENTS_MAX);
     }
 

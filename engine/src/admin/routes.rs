@@ -158,7 +158,9 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         }
         "/v1/cluster/ring" => {
             let (digest, ranges) = (status.ring_digest.clone(), status.ring.clone());
-            json(ok, &ring::RingReply { digest, ranges })
+            let ring_leaders = diagnostics.handovers.ring_leaders(&ranges);
+            let ring = ring::RingReply { digest, ranges };
+            json(ok, &ring::ExtendedRingReply { ring, ring_leaders })
         }
         "/v1/cluster/ring/locate" => handle_locate_key(
             query,

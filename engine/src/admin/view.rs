@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::Difference;
-use piccolo_admin_api::health::ExtendedClusterReply;
+use piccolo_admin_api::health::{ExtendedClusterReply, HeldReplicas};
 use piccolo_admin_api::leaders::Home;
 use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
 use piccolo_admin_api::recovery::RecoveryReply;
@@ -71,6 +71,7 @@ pub(crate) struct Diagnostics {
     pub(crate) handovers: Handovers,
     pub(crate) local_reads_obstacle: Option<String>,
     pub(crate) home: Option<Home>,
+    pub(crate) held: BTreeMap<String, HeldReplicas>,
     /// `None` while the node is in no cluster.
     pub(crate) locator: Option<Locator>,
     pub(crate) service: ServiceStatus,
@@ -90,7 +91,7 @@ impl Diagnostics {
             self.slow_nodes.into_iter().partition(|node| node.cause == SlowCause::Disk);
         reply.handovers = self.handovers.iter().cloned().collect();
         reply.hints.extend(self.local_reads_obstacle);
-        reply.home = self.home;
+        (reply.home, reply.held) = (self.home, self.held);
         reply.refused_nodes = self.refused_nodes;
         reply
     }
@@ -130,6 +131,13 @@ impl View {
         let published = &mut *self.published.write().unwrap_or_else(PoisonError::into_inner);
         published.events.record_changes(&published.events_base, &status);
         published.events_base = status;
+    }
+
+    /// Adds the event that leaders have gathered on `home`, or no longer do.
+    pub(crate) fn record_home(&self, uptime_seconds: u64, home: Option<&Home>) {
+        let text = home.map_or("leaders spread again".into(), |it| format!("leaders {it}"));
+        let published = &mut *self.published.write().unwrap_or_else(PoisonError::into_inner);
+        published.events.record(uptime_seconds, text);
     }
 
     /// Makes the next request wait for a new status.

@@ -9,6 +9,8 @@ mod events;
 mod expiry;
 mod overwrite;
 mod rename;
+#[doc(hidden)]
+pub mod settings;
 mod tentative;
 mod undo;
 mod watch;
@@ -27,6 +29,7 @@ use crate::hot_keys::HotKeys;
 use crate::records::{Patch, Record};
 use crate::seen_times::SeenTimesReader;
 use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN, Policy, Tables};
+use settings::CommandSettings;
 
 pub use changes::Changes;
 pub use difference::Difference;
@@ -51,6 +54,7 @@ pub struct Keyspace<'a> {
     /// The slot's hash tables, one per database, of which one is selected.
     tables: &'a mut Tables,
     hasher: KeyHasher,
+    settings: &'a CommandSettings,
     locator: &'a Locator,
     now: UnixMillis,
     /// The version that every write of this execution gets.
@@ -70,7 +74,8 @@ pub struct Keyspace<'a> {
     paused_lookups: Option<&'a mut Lookups>,
     hot_keys: Option<&'a HotKeys>,
     size_limits: SizeLimits,
-    bloom_defaults: &'a BloomDefaults,
+    /// Replaces those of `settings`.
+    bloom_defaults: Option<&'a BloomDefaults>,
     /// The eviction policy. While the undo log records, this is a use-counting policy;
     /// [`Self::policy`] has the real one.
     policy: Policy,
@@ -109,6 +114,7 @@ impl<'a> Keyspace<'a> {
         Self {
             tables,
             hasher,
+            settings: &settings::DEFAULTS,
             locator: Locator::plain(),
             now,
             version,
@@ -120,7 +126,7 @@ impl<'a> Keyspace<'a> {
             paused_lookups: None,
             hot_keys: None,
             size_limits: SizeLimits::new(VALUE_BYTES_MAX, 0),
-            bloom_defaults: &BloomDefaults::STANDARD,
+            bloom_defaults: None,
             policy: Policy::Refuse,
             lacking_features: 0,
             lender: None,
@@ -147,12 +153,19 @@ impl<'a> Keyspace<'a> {
     #[must_use]
     #[inline]
     pub fn with_bloom_defaults(self, bloom_defaults: &'a BloomDefaults) -> Self {
-        Self { bloom_defaults, ..self }
+        Self { bloom_defaults: Some(bloom_defaults), ..self }
     }
 
     /// The settings for new Bloom filters.
     pub fn bloom_defaults(&self) -> BloomDefaults {
-        *self.bloom_defaults
+        *self.bloom_defaults.unwrap_or(&self.settings().bloom_defaults)
+    }
+
+    /// The settings with which it was opened.
+    #[doc(hidden)]
+    #[inline]
+    pub fn settings(&self) -> &'a CommandSettings {
+        self.settings
     }
 
     /// Sets the cluster's locator. The default is the plain one.

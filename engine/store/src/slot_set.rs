@@ -54,6 +54,26 @@ impl SlotSet {
         }
     }
 
+    /// The slots that are in both sets.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn intersection(&self, other: &Self) -> Self {
+        Self::from_words(self.words.iter().zip(&other.words).map(|(own, other)| own & other))
+    }
+
+    /// The slots that are not in `other`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn difference(&self, other: &Self) -> Self {
+        Self::from_words(self.words.iter().zip(&other.words).map(|(own, other)| own & !other))
+    }
+
+    fn from_words(words: impl Iterator<Item = u64>) -> Self {
+        let words: Box<[u64]> = words.collect();
+        let len = words.iter().map(|word| word.count_ones() as usize).sum();
+        Self { words, len, zero_word_prefix_len: 0 }
+    }
+
     /// Keeps only the slots for which `keep` is true.
     #[inline]
     pub fn retain(&mut self, mut keep: impl FnMut(Slot) -> bool) {
@@ -216,6 +236,10 @@ mod tests {
                 prop_assert_eq!(set.first_from(slot.index()), oracle.range(slot..).next().copied());
             }
             prop_assert!(set.iter().eq(oracle.iter().copied()));
+            let low: SlotSet = Slot::all().take(100).collect();
+            let parts = [set.intersection(&low), set.difference(&low)];
+            prop_assert!(parts.iter().flat_map(SlotSet::iter).eq(set.iter()));
+            prop_assert_eq!(parts[0].len(), oracle.iter().filter(|it| low.contains(**it)).count());
             prop_assert_eq!(set.take(), oracle.into_iter().collect::<Vec<_>>());
             prop_assert!(set.is_empty());
         }

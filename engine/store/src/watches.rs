@@ -1,7 +1,8 @@
 //! WATCH records for keys whose entry cannot show whether they were modified: absent keys, which
 //! have no version, and streams, whose version also advances with consumer group activity.
 //!
-//! Only the leader has these records. Dropping one is always safe: its transaction aborts.
+//! Only the leader has these records, and passes them on in a leader transfer. Dropping one is
+//! always safe: its transaction aborts.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +43,22 @@ impl Watches {
         self.renewed_count +=
             usize::from(!std::mem::replace(&mut record.is_recently_watched, true));
         record.token
+    }
+
+    /// The keys and tokens of the records that are valid in `term`.
+    #[doc(hidden)]
+    pub fn export(&self, term: Term) -> Vec<((Database, u64), u64)> {
+        let valid = self.records.iter().filter(|_| self.term == term);
+        valid.map(|(key, record)| (*key, record.token)).collect()
+    }
+
+    /// Makes another replica's records valid in `term`. No entry may have changed since their
+    /// [export](Self::export).
+    #[doc(hidden)]
+    pub fn import(&mut self, term: Term, records: &[((Database, u64), u64)]) {
+        for &(key, token) in records {
+            self.register(term, key, token);
+        }
     }
 
     /// The token of the key's record, if it has a valid one.

@@ -133,6 +133,11 @@ impl UnsyncedChanges {
         Some(slot)
     }
 
+    /// The slots with changes that are not durable.
+    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.count_and_durable_by_slot.keys().copied()
+    }
+
     /// The last durable version of a slot, or `None` if all of it is durable. It is zero until the
     /// first of the slot's pending changes becomes durable.
     #[inline]

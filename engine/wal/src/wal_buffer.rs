@@ -217,6 +217,13 @@ impl WalBuffer {
         }
     }
 
+    /// All slots for which [`Self::last_durable_version`] may return a version.
+    #[doc(hidden)]
+    pub fn unsynced_slots(&self) -> impl Iterator<Item = Slot> {
+        let unlogged = self.has_unlogged_slots().then(Slot::all).into_iter().flatten();
+        unlogged.chain(self.unsynced_changes.slots())
+    }
+
     /// Requests an immediate fsync of everything appended so far. Returns the block sequence number
     /// to wait for.
     pub fn request_sync(&mut self) -> u64 {

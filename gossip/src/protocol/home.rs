@@ -12,7 +12,7 @@ pub struct HomeReport {
     pub routed_percent: u8,
     /// Its clients' transactions and scripts across slots.
     pub transactions: u32,
-    /// The attempts that have met a lock, and the transactions that have shared a hot slot's batch.
+    /// The attempts that have met a lock. Only release 0.5.0 reports them.
     pub conflicts: u32,
     /// The share of the time in which its busiest shard has worked.
     pub busy_percent: u8,
@@ -20,7 +20,7 @@ pub struct HomeReport {
     pub generation: u16,
     /// The reason for its claim: 1 clients, 2 transactions, 3 conflicts.
     pub reason: u8,
-    /// Whether its settings forbid any node to claim.
+    /// Whether its settings or its ring forbid any node to claim.
     pub vetoes: bool,
 }
 

@@ -58,6 +58,12 @@ pub struct NodeReport {
     pub vetoes_workers: bool,
     /// Whether one of its shards runs so rarely that it answers handshakes late.
     pub is_lagging: bool,
+    /// Slots of which it has a replica, as leader or follower.
+    #[doc(hidden)]
+    pub held_slots: u16,
+    /// The keys in those replicas.
+    #[doc(hidden)]
+    pub held_keys: u64,
 }
 
 impl NodeReport {
@@ -84,6 +90,8 @@ impl NodeReport {
         self.hot_slots.write(to.reborrow());
         self.home.write(to.reborrow());
         to.set_lagging(self.is_lagging);
+        to.set_held_slots(self.held_slots);
+        to.set_held_keys(self.held_keys);
         to.set_vetoes_workers(self.vetoes_workers);
         if let Some(worker) = &self.worker {
             to.set_worker(worker.as_str());
@@ -114,6 +122,8 @@ impl NodeReport {
             worker: from.get_worker().ok().and_then(|it| WorkerName::new(it.to_str().ok()?).ok()),
             vetoes_workers: from.get_vetoes_workers(),
             is_lagging: from.get_lagging(),
+            held_slots: from.get_held_slots(),
+            held_keys: from.get_held_keys(),
         }
     }
 }
@@ -178,6 +188,8 @@ pub(crate) mod tests {
             has_wrong_clock: true,
             vetoes_workers: true,
             is_lagging: true,
+            held_slots: u16::MAX,
+            held_keys: u64::MAX,
         }
     }
 }

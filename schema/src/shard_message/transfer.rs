@@ -163,13 +163,7 @@ impl Transfer {
 
     /// The keys in an encoded request, without copying anything. `None` if it is no transfer.
     pub fn keys_in(body: &[u8]) -> Option<Vec<&[u8]>> {
-        // The reader lends its data for less than the lifetime of the body that holds it.
-        let in_body = |key: &[u8]| match key {
-            [] => Some(&body[..0]),
-            _ => {
-                body.get(key.as_ptr().addr().checked_sub(body.as_ptr().addr())?..)?.get(..key.len())
-            }
-        };
+        let in_body = |key: &[u8]| super::borrow_from(body, key);
         let message = super::open(body)?;
         let root = message.get_root::<super::wire::Reader<'_>>().ok()?;
         let super::wire::Transfer(transfer) = root.which().ok()? else { return None };

@@ -149,15 +149,30 @@ pub(super) fn log(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
             ""
         };
         let line = format!("script log{last}:{}", String::from_utf8_lossy(&line).escape_debug());
-        // The macros of `tracing` need a constant level.
-        match level {
-            Level::TRACE => tracing::trace!("{line}"),
-            Level::DEBUG => tracing::debug!("{line}"),
-            Level::INFO => tracing::info!("{line}"),
-            _ => tracing::warn!("{line}"),
-        }
+        run.host.log(LogLine { level, text: line });
     }
     Ok(0)
+}
+
+/// A line of `redis.log`.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct LogLine {
+    level: Level,
+    text: String,
+}
+
+impl LogLine {
+    pub fn write(self) {
+        let Self { level, text } = self;
+        // The macros of `tracing` need a constant level.
+        match level {
+            Level::TRACE => tracing::trace!("{text}"),
+            Level::DEBUG => tracing::debug!("{text}"),
+            Level::INFO => tracing::info!("{text}"),
+            _ => tracing::warn!("{text}"),
+        }
+    }
 }
 
 /// Selects RESP2 or RESP3 for the replies of the commands that this run calls.

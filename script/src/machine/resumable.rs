@@ -93,6 +93,12 @@ impl ResumableRun {
         Some(write_outcome(state, run, error, refusal, (text, self.is_reply_resp3), out))
     }
 
+    /// The state of `math.random`.
+    #[doc(hidden)]
+    pub fn random_state(&mut self) -> &mut u64 {
+        &mut self.machine.random_state
+    }
+
     /// Ends the run, wherever it is, and returns the VM for further runs.
     pub fn into_machine(mut self) -> Machine {
         self.machine.state.reset();

@@ -1,4 +1,4 @@
-"""Measures three nodes with data directories, with a delay between all hosts. Needs root.
+"""Measures a cluster with data directories, with a delay between all hosts. Needs root.
 
   round-trips  mean times divided by a PING's, with clients on one node and on all
   workloads    rates and latencies beside one Valkey, and beside Valkey with replicas and WAIT 1
@@ -34,19 +34,22 @@ from tests.bench.deployed import (
     round_trips,
     servers,
 )
+from tests.bench.deployed.cells import REPLICAS
 from tests.bench.deployed.network import Host, delayed_network
 from tests.bench.deployed.operations import WORKLOADS
 from tests.bench.deployed.queues import LIBRARIES
 from tests.bench.samples import Sample
+from tests.bench.subjects import SPREAD_FLAG
 from tests.harness import goals
 from tests.harness.nodes import Word
 from tests.harness.packages import require_programs
 from tests.harness.preload import Preload
 from tests.harness.project import PICCOLO, REDIS_SERVER, SECOND_REDIS_SERVER, TARGET
 
-REPLICAS = 3
 FSYNCS = 5
 WARM_UP_SECONDS = 0.05
+# The warm-ups of round-trips and queues, where leaders can gather and where they cannot.
+GATHERING_SECONDS, SPREAD_SECONDS = 30, 3
 PARTS = {
     "round-trips": ["round-trips"],
     "workloads": [*WORKLOADS],
@@ -79,7 +82,12 @@ def parse() -> argparse.Namespace:
     add("--spread", action="store_true", help="keep the leaders from gathering between rounds")
     add = parser.add_argument_group("round-trips and queues").add_argument
     add("--fsync-ms", type=int, default=2, help="least time of an fsync; default: %(default)s")
-    add("--warm-up-seconds", type=int, default=30, help="at most; default: %(default)s")
+    warm_up = f"at most; default: {GATHERING_SECONDS} on three nodes, {SPREAD_SECONDS} on more"
+    add("--warm-up-seconds", type=int, help=warm_up)
+    baselines = parser.add_argument_group("queues, with another baseline than database 16")
+    add = baselines.add_mutually_exclusive_group().add_argument
+    add("--beside-spread", action="store_true", help="database 0 with --leader-placement=spread")
+    add("--beside-piccolo", metavar="PROGRAM", help="database 0 of another build")
     add = parser.add_argument_group("round-trips").add_argument
     add("--rows", nargs="+", choices=cells.ROWS, default=cells.DEFAULT_ROWS)
     add("--clients", choices=cells.PLACEMENTS, help="on one node, or spread; default: both")
@@ -88,6 +96,8 @@ def parse() -> argparse.Namespace:
     add = parser.add_argument_group("local-reads").add_argument
     add("--keys", type=int, default=100_000, help="at least 100; default: %(default)s")
     args = parser.parse_args()
+    if args.warm_up_seconds is None:
+        args.warm_up_seconds = GATHERING_SECONDS if args.nodes == REPLICAS else SPREAD_SECONDS
     if unknown := [name for name in args.names if name not in known]:
         parser.error(f"nothing is called {unknown[0]}: see --help")
     if args.rounds < 1 or not (args.seconds is None or 0 < args.seconds < math.inf):
@@ -99,6 +109,7 @@ def parse() -> argparse.Namespace:
     args.names = {one for name in args.names or PARTS for one in PARTS.get(name, [name])}
     args.workloads = [WORKLOADS[name] for name in WORKLOADS if name in args.names]
     args.rows = [name for name in cells.ROWS if name in args.rows]
+    args.placements = [it for name, it in cells.PLACEMENTS.items() if args.clients in (name, None)]
     return args
 
 
@@ -118,7 +129,7 @@ def measure_disk() -> Sample:
 def measure_workloads(args: argparse.Namespace, hosts: Sequence[Host]) -> Iterator[Sample]:
     with contextlib.ExitStack() as stack:
         started = []
-        flags = [*servers.UNPACED, *(["--leader-placement=spread"] if args.spread else [])]
+        flags = [*servers.UNPACED, *([SPREAD_FLAG] if args.spread else [])]
         for shards in args.shards:
             launcher = servers.piccolo([args.piccolo], hosts, shards, flags=flags)
             started.append((results.SHARDS[shards], stack.enter_context(launcher)[0]))
@@ -139,8 +150,7 @@ def measure_workloads(args: argparse.Namespace, hosts: Sequence[Host]) -> Iterat
 def measure_round_trips(
     args: argparse.Namespace, hosts: Sequence[Host], disk: Preload
 ) -> Iterator[Sample]:
-    placements = [where for name, where in cells.PLACEMENTS.items() if args.clients in (name, None)]
-    groups = [group for where in placements for group in cells.groups(args.rows, where)]
+    groups = [it for where in args.placements for it in cells.groups(args.rows, where, args.nodes)]
     with contextlib.ExitStack() as stack:
         launcher = servers.piccolo([*disk.prefix, args.piccolo], hosts, args.shards[0], len(groups))
         clusters = list(zip(groups, stack.enter_context(launcher), strict=True))
@@ -156,24 +166,36 @@ def measure_round_trips(
         )
 
 
+def queue_baseline(args: argparse.Namespace) -> tuple[str, int, int]:
+    """Its name, its database and the seconds of its warm-up."""
+    if args.beside_piccolo:
+        return results.OTHER_PICCOLO, 0, args.warm_up_seconds
+    seconds = min(args.warm_up_seconds, SPREAD_SECONDS)
+    if args.beside_spread:
+        return results.SPREAD_LEADERS, 0, seconds
+    return results.DATABASE_16, 16, seconds
+
+
 def measure_queues(
     args: argparse.Namespace,
     hosts: Sequence[Host],
     disk: Preload,
     programs: Mapping[str, Sequence[Word]],
 ) -> Iterator[Sample]:
-    piccolo = [*disk.prefix, args.piccolo]
-    with servers.piccolo(piccolo, hosts, args.shards[0], 1 + len(programs)) as (baseline, *own):
-        require_delayed_fsyncs(disk)
-        for (library, program), cluster in zip(programs.items(), own, strict=True):
-            yield from queues.measure(
-                library,
-                program,
-                (cluster, baseline),
-                args.warm_up_seconds,
-                args.rounds,
-                args.seconds or 1,
-            )
+    name, database, warm_up_seconds = queue_baseline(args)
+    other = [*disk.prefix, args.beside_piccolo or args.piccolo]
+    flags = [SPREAD_FLAG] if args.beside_spread else []
+    for library, program in programs.items():
+        with (
+            servers.piccolo([*disk.prefix, args.piccolo], hosts, args.shards[0]) as [cluster],
+            servers.piccolo(other, hosts, args.shards[0], flags=flags) as [baseline],
+        ):
+            require_delayed_fsyncs(disk)
+            subjects = [
+                queues.Subject(results.DATABASE_0, cluster, 0, args.warm_up_seconds),
+                queues.Subject(name, baseline, database, warm_up_seconds),
+            ]
+            yield from queues.measure(library, program, subjects, args.rounds, args.seconds or 1)
 
 
 def require_delayed_fsyncs(disk: Preload) -> None:
@@ -225,14 +247,17 @@ def main() -> None:
     require_programs("cc", "ip", args.piccolo, *([args.valkey] if needs_valkey else []))
     if args.baselines:
         require_programs(args.valkey, args.redis)
+    if args.beside_piccolo:
+        require_programs(args.beside_piccolo)
     for sample in measure(args):
         measured.append(sample)
         workload, server, figures = sample["workload"], sample["server"], sample["figures"]
         samples.record(workload, server, **figures)
         shown = (f"{name} {value:.2f}" for name, value in figures.items() if value)
         print(f"{workload} ({server}): {', '.join(shown)}", file=sys.stderr)
-    tables = [*results.ROUND_TRIP_TABLES, *local_read_results.TABLES, *results.WORKLOAD_TABLES]
-    for table in (*tables, results.QUEUE_TABLE, results.OVERLOAD_TABLE):
+    tables = results.round_trip_tables([cells.with_size(it, args.nodes) for it in args.placements])
+    tables += [*local_read_results.TABLES, *results.WORKLOAD_TABLES]
+    for table in (*tables, results.queue_table(queue_baseline(args)[0]), results.OVERLOAD_TABLE):
         if table.rows(measured):
             print(table.render(measured), end="\n\n")
     floors = dict(results.floors(measured))

@@ -4,8 +4,10 @@ import dataclasses
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from tests.bench.deployed.operations import WORKLOADS, Operation, job
+from tests.bench.deployed.operations import BUCKETS, WORKLOADS, Operation, job, job_as_transaction
 
+# Leaders gather only in a cluster of this size, in which each node holds every slot.
+REPLICAS = 3
 ONE_NODE, SPREAD = "clients on one node", "clients on all nodes"
 PLACEMENTS = {"one": ONE_NODE, "spread": SPREAD}
 
@@ -14,7 +16,7 @@ PLACEMENTS = {"one": ONE_NODE, "spread": SPREAD}
 class Row:
     operation: Operation
     clients: int
-    # The most round trips, for each of PLACEMENTS.
+    # The most round trips on three nodes, for each of PLACEMENTS.
     floors: tuple[float, float] | None = None
     # The list on which as many further clients are blocked.
     blocked_on: str | None = None
@@ -33,9 +35,11 @@ ROWS = {
     "multi-one-hot": Row(WORKLOADS["multi-one-hot"], 15, (9, 11)),
     "multi-two-hot": Row(WORKLOADS["multi-two-hot"], 15),
     "job": Row(job("script on shared keys", _PREFIX), 15, (15, 18)),
+    "job-multi": Row(job_as_transaction("the script's calls as one MULTI", _PREFIX), 15),
     "job-blocked": Row(job("script with blocked workers", _PREFIX), 15, None, _PREFIX + "wait"),
+    "buckets": Row(BUCKETS, 15),
 }
-DEFAULT_ROWS = [name for name, row in ROWS.items() if row.floors]
+DEFAULT_ROWS = ["get", "set", "multi-2", "multi-one-hot", "job", "job-multi"]
 # No cell may profit from leaders that only another load would gather. These rows, slowest first,
 # differ only in their rates. With spread clients, even rare conflicts of MULTIs could matter.
 _SHARING = {ONE_NODE: ("multi-2", "set", "get"), SPREAD: ("set", "get")}
@@ -48,7 +52,14 @@ class Group(NamedTuple):
     rows: Sequence[Row]
 
 
-def groups(names: Sequence[str], placement: str) -> list[Group]:
+def with_size(title: str, nodes: int) -> str:
+    """Keeps the samples of a larger cluster apart from those of three nodes, and their floors."""
+    return title if nodes == REPLICAS else f"{title}, {nodes} nodes"
+
+
+def groups(names: Sequence[str], placement: str, nodes: int = REPLICAS) -> list[Group]:
+    if nodes > REPLICAS:
+        return [Group(placement, [ROWS[name] for name in names])]
     shared = [ROWS[name] for name in _SHARING[placement] if name in names]
     alone = [[ROWS[name]] for name in names if name not in _SHARING[placement]]
     return [Group(placement, rows) for rows in (shared, *alone) if rows]

@@ -28,6 +28,21 @@ redis.call('LREM', active, 1, taken)
 redis.call('XADD', events, 'MAXLEN', '~', 100, '*', 'completed', taken)
 return string.len(payload)
 """
+# A rate limiter that takes a token from each bucket, or from none. Lua computes each new value from
+# the last, so no script can know its writes before the previous script has run.
+BUCKETS_SCRIPT = """
+local tokens, fewest = {}, math.huge
+for at = 1, #KEYS do
+  tokens[at] = tonumber(redis.call('GET', KEYS[at]) or ARGV[1])
+  fewest = math.min(fewest, tokens[at])
+end
+if fewest == 0 then return redis.error_reply('ERR a bucket is empty') end
+for at = 1, #KEYS do
+  redis.call('SET', KEYS[at], tokens[at] - 1)
+end
+return fewest - 1
+"""
+BUCKET_TOKENS = 1_000_000_000
 
 
 class Outcome(enum.Enum):
@@ -104,8 +119,8 @@ def _transaction(*commands: Command) -> list[Command]:
     return [("MULTI",), *commands, ("EXEC",)]
 
 
-def _committed(first: bytes, second: bytes) -> bytes:
-    return OK + rb"\+QUEUED\r\n\+QUEUED\r\n\*2\r\n" + first + second
+def _committed(*replies: bytes) -> bytes:
+    return OK + rb"\+QUEUED\r\n" * len(replies) + rb"\*%d\r\n" % len(replies) + b"".join(replies)
 
 
 def _rate_limit() -> list[Command]:
@@ -113,12 +128,45 @@ def _rate_limit() -> list[Command]:
     return _transaction(("INCR", key), ("EXPIRE", key, 60))
 
 
+def _queue_keys(prefix: str) -> list[str]:
+    return [prefix + name for name in ("meta", "id", "wait", "active", "events")]
+
+
 def job(title: str, prefix: str) -> Operation:
-    keys = [prefix + name for name in ("meta", "id", "wait", "active", "events")]
+    keys = _queue_keys(prefix)
     command = ("EVAL", JOB_SCRIPT, len(keys), *keys, prefix, VALUE)
     return Operation(title, lambda _: [command], rb":%d\r\n" % len(VALUE))
 
 
+def job_as_transaction(title: str, prefix: str) -> Operation:
+    """The calls of JOB_SCRIPT. The client chooses the job's id, since MULTI cannot use a reply."""
+    meta, counter, waiting, active, events = _queue_keys(prefix)
+
+    def commands(_: int) -> list[Command]:
+        number = random.randrange(KEYS)
+        return _transaction(
+            ("HGET", meta, "paused"),
+            ("INCR", counter),
+            ("HSET", f"{prefix}{number}", "payload", VALUE),
+            ("RPUSH", waiting, number),
+            ("LMOVE", waiting, active, "LEFT", "RIGHT"),
+            ("HGET", f"{prefix}{number}", "payload"),
+            ("DEL", f"{prefix}{number}"),
+            ("LREM", active, 1, number),
+            ("XADD", events, "MAXLEN", "~", 100, "*", "completed", number),
+        )
+
+    nil, one, an_id = rb"\$-1\r\n", rb":1\r\n", rb"\$\d+\r\n[\d-]+\r\n"
+    payload = rb"\$%d\r\n%b\r\n" % (len(VALUE), VALUE)
+    success = _committed(nil, INTEGER, one, one, an_id, payload, one, one, an_id)
+    return Operation(title, commands, success)
+
+
+BUCKETS = Operation(
+    "script on token buckets",
+    lambda _: [("EVAL", BUCKETS_SCRIPT, 3, "quota:site", "quota:api", _key("user"), BUCKET_TOKENS)],
+    INTEGER,
+)
 PING = Operation("PING", lambda _: [("PING",)], rb"\+PONG\r\n", is_write=False)
 WORKLOADS = {
     "get": Operation(

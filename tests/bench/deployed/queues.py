@@ -1,4 +1,4 @@
-"""Jobs a second of unmodified job queues in database 0, beside the single-slot database 16.
+"""Jobs a second of unmodified job queues in database 0, beside a baseline such as database 16.
 
 Each job enqueues the next, so the workers are also the producers, and the queue stays short.
 
@@ -13,8 +13,10 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.bench.deployed import runs
+from tests.bench.deployed.cells import with_size
 from tests.bench.deployed.runs import CHAINS, WORKERS
 from tests.bench.deployed.servers import PASSWORD, Deployment
 from tests.bench.deployed.warm_up import WarmUp
@@ -24,7 +26,6 @@ from tests.harness.nodes import Server, Word, supervised
 from tests.harness.packages import require_programs
 from tests.harness.waiting import PATIENCE, until
 
-DATABASES = (0, 16)
 # Each library's title, program and first arguments.
 LIBRARIES = {
     "sidekiq": ("Sidekiq", "with_sidekiq.rb"),
@@ -37,45 +38,49 @@ LIBRARIES = {
 CONTAINED = ("unshare", "--pid", "--fork", "--kill-child")
 
 
+class Subject(NamedTuple):
+    """Each subject of a comparison has its own cluster, so that no other load moves its leaders."""
+
+    name: str
+    cluster: Deployment
+    database: int
+    warm_up_seconds: float
+
+
 def command(library: str, target: Path) -> list[Word]:
     """Exits if the libraries are not installed."""
-    require_programs("node", "ruby", "sidekiq", "unshare")
     _, file, *arguments = LIBRARIES[library]
     program = Path(__file__).with_name("workers") / file
     interpreters = {".py": str(JOB_QUEUES.activate(target)), ".rb": "ruby", ".js": "node"}
+    require_programs("unshare", *(("ruby", "sidekiq") if library == "sidekiq" else ("node",)))
     return [interpreters[program.suffix], program, *arguments]
 
 
 def measure(
-    library: str,
-    program: Sequence[Word],
-    clusters: Sequence[Deployment],
-    warm_up_seconds: float,
-    rounds: int,
-    seconds: float,
+    library: str, program: Sequence[Word], subjects: Sequence[Subject], rounds: int, seconds: float
 ) -> Iterator[Sample]:
-    """Each of DATABASES has its own cluster, so that neither load moves the other's leaders."""
-    title = LIBRARIES[library][0]
+    title = with_size(LIBRARIES[library][0], len(subjects[0].cluster.nodes))
     with contextlib.ExitStack() as stack:
-        pools = {
-            database: stack.enter_context(_started(title, program, cluster, database))
-            for database, cluster in zip(DATABASES, clusters, strict=True)
-        }
-        for workers in pools.values():
+        pools = []
+        for subject in subjects:
+            name = f"{title} ({subject.name})"
+            workers = stack.enter_context(started(name, program, subject.cluster, subject.database))
+            pools.append((subject, workers, WarmUp(name, subject.cluster, subject.warm_up_seconds)))
+        for _, workers, _ in pools:
             workers.await_all()
-        warm_up = WarmUp(title, clusters[0], warm_up_seconds)
         for number in range(rounds):
-            for database in sorted(DATABASES, reverse=bool(number % 2)):
-                with pools[database].busy():
-                    if database == 0 and (number == 0 or warm_up.is_undone()):
+            for subject, workers, warm_up in reversed(pools) if number % 2 else pools:
+                with workers.busy():
+                    if number == 0 or warm_up.is_undone():
                         warm_up.run(time.sleep)
-                    figures = {"per_second": pools[database].jobs_per_second(seconds)}
-                yield Sample(workload=title, server=f"database {database}", figures=figures)
-        for workers in pools.values():
+                    figures = {"per_second": workers.jobs_per_second(seconds)}
+                    figures["led_percent"] = subject.cluster.led_percent()
+                yield Sample(workload=title, server=subject.name, figures=figures)
+        for _, workers, _ in pools:
             workers.require_each_job_ran_once()
 
 
-class _Workers(Server):
+class Workers(Server):
     def __init__(self, name: str, command: Sequence[Word], folder: Path) -> None:
         super().__init__(name, command, 0, folder)
         self._first_jobs: list[int] = []
@@ -93,11 +98,18 @@ class _Workers(Server):
         with self.busy():
             self._await("a worker is idle", lambda: len({r.worker for r in self._runs}) >= WORKERS)
 
+    def count_runs(self) -> int:
+        """Reads the new runs, and returns how many there are in all."""
+        text = (self.folder / "runs").read_text()
+        self._runs += runs.parse(text[self._read_bytes :])
+        self._read_bytes = text.rfind("\n") + 1
+        return len(self._runs)
+
     def jobs_per_second(self, seconds: float) -> float:
-        began, before = time.monotonic(), self._read_runs()
+        began, before = time.monotonic(), self.count_runs()
         time.sleep(seconds)
         elapsed = time.monotonic() - began
-        return (self._read_runs() - before) / elapsed
+        return (self.count_runs() - before) / elapsed
 
     def require_each_job_ran_once(self) -> None:
         self._await("jobs are lost", lambda: not runs.missing(self._first_jobs, self._runs))
@@ -123,25 +135,18 @@ class _Workers(Server):
             raise TimeoutError(f"{self.name}: {failure} after {PATIENCE} s")
 
     def _probe(self) -> bool:
-        return self._read_runs() > 0
-
-    def _read_runs(self) -> int:
-        """Returns how many jobs have run in all."""
-        text = (self.folder / "runs").read_text()
-        self._runs += runs.parse(text[self._read_bytes :])
-        self._read_bytes = text.rfind("\n") + 1
-        return len(self._runs)
+        return self.count_runs() > 0
 
 
 @contextlib.contextmanager
-def _started(
-    library: str, program: Sequence[Word], cluster: Deployment, database: int
-) -> Iterator[_Workers]:
+def started(
+    name: str, program: Sequence[Word], cluster: Deployment, database: int
+) -> Iterator[Workers]:
     addresses = cluster.addresses_for(WORKERS)
     urls = [f"redis://:{PASSWORD}@{ip}:{port}/{database}" for ip, port in addresses]
     with tempfile.TemporaryDirectory() as folder:
         words = [*CONTAINED, *program, str(CHAINS), *urls]
-        workers = _Workers(f"{library} in database {database}", words, Path(folder))
+        workers = Workers(name, words, Path(folder))
         workers.start()
         with supervised(workers):
             yield workers

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from tests.bench.deployed import local_read_results
-from tests.bench.deployed.cells import PLACEMENTS, ROWS
+from tests.bench.deployed.cells import PLACEMENTS, ROWS, SPREAD, with_size
 from tests.bench.deployed.operations import WORKLOADS
 from tests.bench.report.tables import Column, Table, figure, ratio
 from tests.bench.samples import Sample
@@ -13,6 +13,10 @@ OVERLOAD_CLIENTS = (16, 400)
 SHARDS = {1: "one shard", 2: "two shards"}
 VALKEY, VALKEY_WAIT = "one Valkey", "Valkey with WAIT"
 BASELINES = ("Valkey", "Redis")
+SIX_NODES = with_size(SPREAD, 6)
+# The `server` of a job queue's sample, and the baselines with which it can be compared.
+DATABASE_0 = "database 0"
+DATABASE_16, SPREAD_LEADERS, OTHER_PICCOLO = "database 16", "spread leaders", "other Piccolo"
 
 # The least rate relative to one Valkey, for each number of CLIENTS.
 WORKLOAD_FLOORS = {
@@ -29,6 +33,8 @@ WORKLOAD_FLOORS = {
 HOT_WORKLOADS = ("multi-hot", "multi-two-hot", "multi-one-hot", "job")
 # The least rate relative to database 16.
 QUEUE_FLOORS = {"Sidekiq": 0.2, "Celery": 0.6, "RQ": 0.6, "BullMQ": 0.8, "BullMQ, own prefix": 0.3}
+# The script's time relative to its calls as one MULTI, at any number of nodes.
+SCRIPT_RATIO_MAX = 2.5
 OVERLOAD_FLOOR = 0.8
 UNRELATED_MS_MAX = 250
 
@@ -50,6 +56,21 @@ def round_trips(server: str) -> Column:
     return figure(server, server, "round_trips")
 
 
+def round_trip_tables(ours: Sequence[str]) -> list[Table]:
+    subjects = (*ours, *BASELINES)
+    return [
+        Table("round trips", [*map(round_trips, subjects)]),
+        Table("ops/s", [figure(name, name, "per_second", 0) for name in subjects]),
+        Table("slots led, %", [figure(name, name, "led_percent", 0) for name in ours]),
+    ]
+
+
+def queue_table(baseline: str) -> Table:
+    rates = [figure(f"{name}, jobs/s", name, "per_second", 0) for name in (DATABASE_0, baseline)]
+    led = figure("slots led, %", DATABASE_0, "led_percent", 0)
+    return Table("library", [*rates, _queue_ratio(baseline), led])
+
+
 def floors(samples: Sequence[Sample]) -> Iterator[tuple[str, bool]]:
     """Describes each floor that the samples cover, with whether it is met."""
     measured = {(sample["workload"], sample["server"]) for sample in samples}
@@ -59,6 +80,7 @@ def floors(samples: Sequence[Sample]) -> Iterator[tuple[str, bool]]:
             value = column.value([one for one in samples if one["workload"] == workload]) or 0
             yield f"{workload} ({server}): {value:.3f}, floor {floor}", value >= floor
     yield from _round_trip_floors(samples)
+    yield from _script_floors(samples)
     yield from local_read_results.floors(samples)
     if (wait := _UNRELATED.value(samples)) is not None:
         text = f"longest wait of other keys: {wait:.0f} ms, limit {UNRELATED_MS_MAX}"
@@ -78,6 +100,24 @@ def _round_trip_floors(samples: Sequence[Sample]) -> Iterator[tuple[str, bool]]:
                 yield text, value <= most
 
 
+def _script_floors(samples: Sequence[Sample]) -> Iterator[tuple[str, bool]]:
+    scripts, transactions = (
+        [sample for sample in samples if sample["workload"] == ROWS[name].title]
+        for name in ("job", "job-multi")
+    )
+    for server in sorted({sample["server"] for sample in scripts} - {*BASELINES}):
+        script, transaction = map(round_trips(server).value, (scripts, transactions))
+        if script and transaction:
+            value = script / transaction
+            text = f"script over its MULTI ({server}): {value:.2f}, at most {SCRIPT_RATIO_MAX}"
+            # A MULTI without successes takes infinitely long, and gives 0.
+            yield text, 0 < value <= SCRIPT_RATIO_MAX
+
+
+def _queue_ratio(baseline: str) -> Column:
+    return ratio("ratio", DATABASE_0, "per_second", baseline)
+
+
 def _ratio_floors() -> Iterator[tuple[str, str, Column, float]]:
     for name, least in WORKLOAD_FLOORS.items():
         for server in SHARDS.values() if name in HOT_WORKLOADS else [SHARDS[1]]:
@@ -85,7 +125,7 @@ def _ratio_floors() -> Iterator[tuple[str, str, Column, float]]:
                 column = rate_ratio("", server, VALKEY, clients)
                 yield WORKLOADS[name].title, subject(server, clients), column, floor
     for library, floor in QUEUE_FLOORS.items():
-        yield library, "database 0", _QUEUE_RATIO, floor
+        yield library, DATABASE_16, _queue_ratio(DATABASE_16), floor
     yield _counted(OVERLOAD_CLIENTS[1]), "overload", _OVERLOAD_RATIO, OVERLOAD_FLOOR
 
 
@@ -119,27 +159,12 @@ def _summary(clients: int) -> Table:
     return Table(_counted(clients), columns)
 
 
-_QUEUE_RATIO = ratio("ratio", "database 0", "per_second", "database 16")
 _OVERLOAD_RATIO = figure("ratio", "overload", "ratio")
 _UNRELATED = figure("other keys, maximum, ms", "overload", "unrelated_ms", 0, summary=max)
 _DISK = Table("disk", [figure("p50, ms", "disk", "fsync_ms")])
-_SUBJECTS = (*PLACEMENTS.values(), *BASELINES)
 
-ROUND_TRIP_TABLES = [
-    Table("round trips", [*map(round_trips, _SUBJECTS)]),
-    Table("ops/s", [figure(name, name, "per_second", 0) for name in _SUBJECTS]),
-    Table("slots led, %", [figure(name, name, "led_percent", 0) for name in PLACEMENTS.values()]),
-]
 WORKLOAD_TABLES = [*map(_rates, CLIENTS), *map(_latencies, CLIENTS), _DISK]
 WORKLOAD_SUMMARIES = [*map(_summary, CLIENTS), _DISK]
-QUEUE_TABLE = Table(
-    "library",
-    [
-        figure("database 0, jobs/s", "database 0", "per_second", 0),
-        figure("database 16, jobs/s", "database 16", "per_second", 0),
-        _QUEUE_RATIO,
-    ],
-)
 OVERLOAD_TABLE = Table(
     "load",
     [

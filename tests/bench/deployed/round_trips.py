@@ -6,7 +6,7 @@ import select
 from collections.abc import Iterator, Mapping, Sequence
 
 from tests.bench.deployed import clients
-from tests.bench.deployed.cells import ONE_NODE, Group, Row
+from tests.bench.deployed.cells import ONE_NODE, Group, Row, with_size
 from tests.bench.deployed.operations import PING
 from tests.bench.deployed.servers import Deployment, connect
 from tests.bench.deployed.tally import mean_ms
@@ -32,7 +32,7 @@ def measure(
     for cluster in ours:
         cluster.warm_up()
     for number, row in itertools.product(range(rounds), rows):
-        subjects = [(one.group.placement, one.measure) for one in ours if row in one.group.rows]
+        subjects = [(one.name, one.measure) for one in ours if row in one.group.rows]
         subjects += [(name, _Subject(server).measure) for name, server in baselines.items()]
         for name, figures in reversed(subjects) if number % 2 else subjects:
             yield Sample(workload=row.title, server=name, figures=figures(row, number, seconds))
@@ -79,8 +79,8 @@ class _Subject:
 class _Cluster(_Subject):
     def __init__(self, group: Group, cluster: Deployment, warm_up_seconds: float) -> None:
         super().__init__(cluster.through_one_node() if group.placement == ONE_NODE else cluster)
-        self.group = group
-        title = f"{group.rows[0].title} ({group.placement})"
+        self.group, self.name = group, with_size(group.placement, len(cluster.nodes))
+        title = f"{group.rows[0].title} ({self.name})"
         self._warm_up = WarmUp(title, cluster, warm_up_seconds)
 
     def warm_up(self) -> None:

@@ -1,7 +1,8 @@
 """Checks that no command's cost grows faster than cases.py allows.
 
 Runs each case at a size and at ten times that size, within one slot and across slots, and compares
-the instructions and the bytes in the WAL. Each command that takes keys needs a case.
+the instructions and the bytes in the WAL. Each command that takes keys needs a case. The commands
+on all keys must do no work for each slot, whether alone, in MULTI or in a script.
 """
 
 import argparse
@@ -11,13 +12,14 @@ import sys
 from collections.abc import Iterator
 from typing import Any
 
-from tests.bench.growth.cases import GROUPS, WITHOUT_CASE, Group, Order
+from tests.bench.growth.cases import GROUPS, SWEEPS, WITHOUT_CASE, Group, Order
 from tests.bench.growth.meter import Cost, costliest_functions, metered_node
 from tests.bench.growth.requests import Mode, Requests
 from tests.harness.nodes import cluster
 from tests.harness.project import PICCOLO
 from tests.harness.resp import Refused
 
+CASES = [(group, case) for group in GROUPS for case in group.cases.splitlines() if case]
 SIZE_FACTOR = 10
 # Room for a logarithmic factor.
 GROWTH_MAX = {Order.CONSTANT: 1.5, Order.LINEAR: 3 * SIZE_FACTOR}
@@ -26,6 +28,8 @@ SLACK = Cost(instructions=30_000, logged_bytes=1000)
 # Background work and amortized costs add to some counts. Real growth shows in all of them.
 ATTEMPTS = 8
 NOT_IN_MULTI = {"watch", "migrate"}
+# Visiting each of the 16,384 slots takes more.
+SWEEP_INSTRUCTIONS_MAX = 600_000
 
 
 def rows_with_keys(table: Any) -> Iterator[tuple[str, list[bytes]]]:
@@ -47,8 +51,8 @@ def modes_of(case: str, group: Group, rows: dict[str, list[bytes]], is_full: boo
         modes.append(Mode.SLOTS)
     if case.startswith("MULTI") or row in NOT_IN_MULTI or b"no_multi" in rows[row]:
         return modes
-    if group.instructions != Order.CONSTANT:
-        return [*modes, Mode.MULTI] if is_full or Mode.SLOTS not in modes else modes
+    if group.instructions != Order.CONSTANT and Mode.SLOTS in modes and not is_full:
+        return modes
     if b"noscript" in rows[row]:
         return [*modes, Mode.MULTI]
     if is_full:
@@ -94,25 +98,51 @@ def check(requests: Requests, group: Group, case: str, mode: Mode, is_verbose: b
     return faults + [f"  {count} in {name}" for count, name in costliest_functions(profile)]
 
 
+def check_sweep(requests: Requests, case: str, mode: Mode, is_verbose: bool) -> list[str]:
+    """What is wrong with a command on all keys. The database must have only a few."""
+    # A transaction has a cost of its own, and a further step in each slot that it has written.
+    limit = SWEEP_INSTRUCTIONS_MAX + 2 * least_cost(requests, mode).instructions
+    for _ in range(ATTEMPTS):
+        cost, _ = requests.measure(case, mode, 1)
+        if is_verbose:
+            print(f"{case}, {mode.value}: {cost.instructions} of {limit}", flush=True)
+        if cost.instructions <= limit:
+            return []
+        if cost.instructions > 100 * limit:
+            break
+    return [f"takes {cost.instructions} instructions, but may take {limit}"]
+
+
+def check_all(
+    requests: Requests, rows: dict[str, list[bytes]], arguments: argparse.Namespace
+) -> Iterator[tuple[str, Mode, list[str]]]:
+    """The faults of each chosen case in each of its modes."""
+    is_chosen = re.compile(arguments.pattern).search
+    for case in filter(is_chosen, SWEEPS):
+        for mode in (Mode.MULTI, Mode.SCRIPT, Mode.SLOTS):
+            yield case, mode, check_sweep(requests, case, mode, arguments.verbose)
+    for group, case in (it for it in CASES if is_chosen(it[1])):
+        for mode in modes_of(case, group, rows, arguments.full):
+            yield case, mode, check(requests, group, case, mode, arguments.verbose)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser("python3 -m tests.bench.growth", description=__doc__)
     parser.add_argument("pattern", nargs="?", default="", help="run only the cases that match")
     parser.add_argument("--verbose", action="store_true", help="print all counts")
     parser.add_argument("--full", action="store_true", help="run in more kinds of transactions")
     arguments = parser.parse_args()
-    cases = [(group, case) for group in GROUPS for case in group.cases.splitlines() if case]
     passed = failed = 0
     with metered_node(PICCOLO) as meter, cluster(PICCOLO, 1, ["--shards=1"]) as [target]:
         requests = Requests(meter, target.port)
         rows = dict(rows_with_keys(meter.client.call("COMMAND")))
-        for row in sorted(rows.keys() - WITHOUT_CASE - {row_of(case, rows) for _, case in cases}):
+        for row in sorted(rows.keys() - WITHOUT_CASE - {row_of(case, rows) for _, case in CASES}):
             print(f"FAILED {row}: add a case to tests/bench/growth/cases.py")
             failed += 1
-        for group, case in (it for it in cases if re.search(arguments.pattern, it[1])):
-            for mode in modes_of(case, group, rows, arguments.full):
-                if faults := check(requests, group, case, mode, arguments.verbose):
-                    print(f"FAILED {case}, {mode.value}:", *faults, sep="\n  ", flush=True)
-                passed, failed = passed + (not faults), failed + bool(faults)
+        for case, mode, faults in check_all(requests, rows, arguments):
+            if faults:
+                print(f"FAILED {case}, {mode.value}:", *faults, sep="\n  ", flush=True)
+            passed, failed = passed + (not faults), failed + bool(faults)
     print(f"growth: {passed} passed, {failed} failed")
     sys.exit(1 if failed or not passed else 0)
 

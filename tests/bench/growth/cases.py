@@ -63,6 +63,9 @@ WITHOUT_CASE = {
     "object|idletime",
 }
 
+# These have no N, and a fixed limit.
+SWEEPS = ["DBSIZE", "KEYS *", "SCAN 0 COUNT 100", "SCAN 0 MATCH x* COUNT 10000", "RANDOMKEY"]
+
 SMALL_READS = """
 STRLEN @string
 GETRANGE @string 5 9

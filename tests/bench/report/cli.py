@@ -9,7 +9,8 @@ and a build of the module valkey-json:
     --json-module libjson.so
 
 Each section's results are saved when it finishes, and a failed section does not stop the others.
-The pages are written only if all sections have results from the same build and machine.
+The pages are written only if all sections have results from the same build and machine. With
+--update, only the named sections change, and each states its build.
 """
 
 import argparse
@@ -55,7 +56,7 @@ def main(words: list[str]) -> None:
     if not args.render:
         _run_sections(args, saved)
     try:
-        _write_pages(saved)
+        _write_pages(saved, args.sections if args.update else [])
     except pages.RenderError as error:
         raise SystemExit(f"no page was written; {error}") from None
 
@@ -72,6 +73,7 @@ def _parse(words: list[str]) -> argparse.Namespace:
     add("--redis", default="redis-server", metavar="PROGRAM", help="default: on the PATH")
     add("--json-module", type=Path, default=JSON_MODULE, metavar="FILE", help="of valkey-json")
     add("--resume", action="store_true", help="skip sections that have results from this build")
+    add("--update", action="store_true", help="keep the page's figures for other sections")
     add("--render", action="store_true", help="run nothing, and use the saved results")
     add("--quick", action="store_true", help="tiny sizes; writes the pages beside the results")
     add("--results", type=Path, metavar="DIR", help="default: target/bench/report or quick")
@@ -80,6 +82,8 @@ def _parse(words: list[str]) -> argparse.Namespace:
         parser.error(f"no section is called {unknown[0]}: see --help")
     if args.render and (args.sections or args.resume):
         parser.error("--render takes neither a SECTION nor --resume")
+    if args.update and not args.sections:
+        parser.error("--update needs a SECTION")
     needs_module = not args.render and "json" in (args.sections or SECTIONS)
     if needs_module and not (args.json_module and args.json_module.is_file()):
         parser.error("--json-module must name valkey-json's libjson.so")
@@ -88,7 +92,7 @@ def _parse(words: list[str]) -> argparse.Namespace:
 
 def _run_sections(args: argparse.Namespace, saved: SavedResults) -> None:
     names = args.sections or [*SECTIONS]
-    valkey = _prepare(args.valkey)
+    valkey = _prepare(args.valkey, names)
     setup = current_setup(valkey, args.redis, args.quick)
     servers = {"PICCOLO_REDIS_SERVER": valkey, "PICCOLO_SECOND_REDIS_SERVER": args.redis}
     if args.json_module:
@@ -109,12 +113,12 @@ def _run_sections(args: argparse.Namespace, saved: SavedResults) -> None:
         raise SystemExit(f"no page was written; repeat the failed sections: {' '.join(failed)}")
 
 
-def _prepare(valkey: str) -> str:
-    """Exits at once if any section would lack a program. Returns the path of Valkey."""
+def _prepare(valkey: str, names: list[str]) -> str:
+    """Exits at once if a section would lack a program. Returns the path of Valkey."""
     path = shutil.which(valkey)
     if not path or not output(path, "--version").startswith("Valkey"):
         raise SystemExit(f"{valkey} is missing or is not Valkey: see tests/bench/run report --help")
-    runs = (run for section in SECTIONS.values() for run in section.runs)
+    runs = (run for name in names for run in SECTIONS[name].runs)
     benchmarks = [BENCHMARKS[run.benchmark] for run in runs]
     needs = {need for benchmark in benchmarks for need in benchmark.needs}
     require_programs(*sorted(needs - {*BUILDS, REDIS_SERVER}))
@@ -159,12 +163,14 @@ def _succeeds(command: list[str], variables: dict[str, str]) -> bool:
         process.wait()
 
 
-def _write_pages(saved: SavedResults) -> None:
-    results = saved.load(SECTIONS)
-    texts = {
-        PAGE: pages.performance(TEMPLATE.read_text(), results),
-        README: pages.readme((ROOT / README).read_text(), results[pages.HEADLINE_SECTION]),
-    }
+def _write_pages(saved: SavedResults, updated: list[str]) -> None:
+    results, template = saved.load(updated or SECTIONS), TEMPLATE.read_text()
+    if updated:
+        texts = {PAGE: pages.updated_performance(template, (ROOT / PAGE).read_text(), results)}
+    else:
+        texts = {PAGE: pages.performance(template, results)}
+    if headline := results.get(pages.HEADLINE_SECTION):
+        texts[README] = pages.readme((ROOT / README).read_text(), headline)
     is_quick = any(result["setup"]["is_quick"] for result in results.values())
     for name, text in texts.items():
         path = saved.folder / Path(name).name if is_quick else ROOT / name

@@ -1,11 +1,13 @@
 """Renders the pages from saved results, without any I/O."""
 
+import re
+import shlex
 import string
 import textwrap
 from collections.abc import Mapping, Sequence
 
-from tests.bench.deployed.cells import PLACEMENTS
-from tests.bench.deployed.results import BASELINES, round_trips
+from tests.bench.deployed.cells import ONE_NODE, SPREAD
+from tests.bench.deployed.results import BASELINES, SIX_NODES, round_trips
 from tests.bench.report.results import Result
 from tests.bench.report.sections import SECTIONS
 from tests.bench.report.tables import markdown, workloads
@@ -14,6 +16,13 @@ from tests.bench.samples import Sample
 BEGIN, END = "<!-- begin: tests/bench/run report -->", "<!-- end: tests/bench/run report -->"
 LINE_COLUMNS_MAX = 100
 HEADLINE_SECTION = "round-trips"
+HEADLINE_COLUMNS = {
+    ONE_NODE: "3 nodes, clients on one",
+    SPREAD: "3 nodes, clients on all",
+    SIX_NODES: "6 nodes, clients on all",
+}
+# The starts of the paragraphs that name the build of the page, and of an updated section.
+WHOLE_RUN, OWN_RUN = "Unless a section names another build, all figures", "These figures"
 
 
 class RenderError(Exception):
@@ -28,7 +37,19 @@ def performance(template: str, results: Mapping[str, Result]) -> str:
     """docs/reference/performance.md."""
     _require_one_run(results)
     sections = {name: _section(name, results[name]) for name in SECTIONS}
-    return _Template(template).substitute(sections, run=_run(results))
+    return _Template(template).substitute(sections, run=_run(WHOLE_RUN, [*results.values()]))
+
+
+def updated_performance(template: str, page: str, results: Mapping[str, Result]) -> str:
+    """The page with these sections' results, each with its build, and its other figures kept."""
+    if not (run := re.search(rf"^{WHOLE_RUN}.*(\n.+)*", page, re.MULTILINE)):
+        raise RenderError("the page does not name its build: run all sections")
+    sections = {name: text for name in SECTIONS if (text := _section_in(page, name))}
+    for name, result in results.items():
+        sections[name] = f"{_section(name, result)}\n\n{_run(OWN_RUN, [result])}"
+    if changed := [name for name in SECTIONS if name not in sections]:
+        raise RenderError(f"sections whose commands have changed: {' '.join(changed)}")
+    return _Template(template).substitute(sections, run=run[0])
 
 
 def readme(text: str, deployed: Result) -> str:
@@ -41,7 +62,7 @@ def readme(text: str, deployed: Result) -> str:
     versions = " and ".join(f"{name} {setup['versions'][name]}" for name in BASELINES)
     caption = (
         "The table shows an operation's mean time in round trips, that is, divided by a PING's."
-        " Three nodes have data directories and default settings, with a round trip of 1 ms"
+        " Piccolo's nodes have data directories and default settings, with a round trip of 1 ms"
         " between all hosts and fsyncs of 2 ms. Figures are medians of five rounds, after up to"
         f" 30 s of load. All hosts share {setup['cores']} cores of {setup['cpu']}."
     )
@@ -49,7 +70,7 @@ def readme(text: str, deployed: Result) -> str:
         f"**Piccolo is slower where its figure is bold.** The baseline is the faster of {versions}"
         " with two replicas and `WAIT 1`, so that all confirm a write once two hosts have it."
     )
-    headings = ["workload", *(f"Piccolo, {where}" for where in PLACEMENTS.values()), "baseline"]
+    headings = ["workload", *HEADLINE_COLUMNS.values(), "baseline"]
     samples = deployed["samples"]
     table = markdown(headings, [_headline_row(name, samples) for name in workloads(samples)])
     return before + "\n\n".join([BEGIN, _filled(caption), table, _filled(verdict), END]) + after
@@ -63,7 +84,7 @@ def _headline_row(workload: str, samples: Sequence[Sample]) -> list[str]:
             raise RenderError(f"the README needs a figure for {workload} ({server})")
         return round(value, 1)
 
-    best, ours = min(map(median, BASELINES)), map(median, PLACEMENTS.values())
+    best, ours = min(map(median, BASELINES)), map(median, HEADLINE_COLUMNS)
     return [workload, *(f"**{n:.1f}**" if n > best else f"{n:.1f}" for n in ours), f"{best:.1f}"]
 
 
@@ -79,19 +100,27 @@ def _require_one_run(results: Mapping[str, Result]) -> None:
         raise RenderError(f"sections from another build or machine: {' '.join(stale)}")
 
 
-def _run(results: Mapping[str, Result]) -> str:
-    first = min(results.values(), key=lambda result: result["began"])
+def _run(subject: str, results: Sequence[Result]) -> str:
+    first = min(results, key=lambda result: result["began"])
     setup = first["setup"]
-    seconds = sum(result["seconds"] for result in results.values())
-    stolen = sum(result["stolen_seconds"] for result in results.values())
+    seconds = sum(result["seconds"] for result in results)
+    stolen = sum(result["stolen_seconds"] for result in results)
     versions = ", ".join(f"{name} {number}" for name, number in setup["versions"].items())
     warning = " **With `--quick`, the figures mean nothing.**" if setup["is_quick"] else ""
     return _filled(
-        f"All figures are from a `{setup['profile']}` build of commit {first['commit']}, measured"
+        f"{subject} are from a `{setup['profile']}` build of commit {first['commit']}, measured"
         f" on {first['began'][:10]} in {seconds:.0f} s with {stolen:.1f} s of CPU steal"
         f" ({setup['cpu']}, {setup['cores']} cores, {setup['memory_gib']} GiB, {setup['kernel']};"
         f" {versions}).{warning}"
     )
+
+
+def _section_in(page: str, name: str) -> str | None:
+    """A section's commands, with the tables and the build that follow them."""
+    commands = (shlex.join(run.command(is_quick=False)) for run in SECTIONS[name].runs)
+    block = re.escape("\n".join(["```", *commands, "```"]))
+    found = re.search(rf"{block}(\n\n(\||{OWN_RUN} are from).*(\n.+)*)+", page)
+    return found[0] if found else None
 
 
 def _section(name: str, result: Result) -> str:

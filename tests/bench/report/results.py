@@ -5,6 +5,7 @@ import json
 import os
 import platform
 import re
+import shutil
 import subprocess
 from collections.abc import Iterable
 from pathlib import Path
@@ -75,7 +76,7 @@ def current_setup(valkey: str, redis: str, is_quick: bool) -> Setup:
     versions |= {"Valkey": _version(valkey), "Redis": _version(redis)}
     versions |= {"redis-benchmark": _version("redis-benchmark")}
     # webdis has no flag for its version: with any argument it starts a server.
-    versions |= {package: _debian_version(package) for package in ("webdis", "wrk")}
+    versions |= {name: _debian_version(name) for name in ("webdis", "wrk") if shutil.which(name)}
     return Setup(
         cpu=model[1] if model else platform.machine(),
         cores=len(os.sched_getaffinity(0)),

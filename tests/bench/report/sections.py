@@ -5,7 +5,15 @@ import shlex
 from collections.abc import Sequence
 
 from tests.bench.deployed import local_read_results
-from tests.bench.deployed.results import QUEUE_TABLE, ROUND_TRIP_TABLES, WORKLOAD_SUMMARIES
+from tests.bench.deployed.cells import PLACEMENTS
+from tests.bench.deployed.results import (
+    DATABASE_16,
+    SIX_NODES,
+    WORKLOAD_SUMMARIES,
+    queue_table,
+    round_trip_tables,
+)
+from tests.bench.replicated import PORTS
 from tests.bench.report.tables import Table, figure, ratio
 
 
@@ -44,7 +52,6 @@ COMMANDS = [
     ratio("ratio to Valkey", "piccolo", "cpu_us"),
     ratio("ratio to Redis", "piccolo", "cpu_us", baseline="second redis"),
 ]
-PORTS = ("cluster port", "client port", "home node")
 REPLICATED = [
     figure("Valkey Cluster, us", "redis", "cpu_us"),
     *(figure(f"{port}, us", port, "cpu_us") for port in PORTS),
@@ -96,9 +103,14 @@ SECTIONS = {
                 "deployed",
                 "round-trips --baselines --rounds 5 --seconds 0.4",
                 "--rounds 1 --warm-up-seconds 1 --rows get set",
-            )
+            ),
+            Run(
+                "deployed",
+                "round-trips --nodes 6 --clients spread --rounds 5 --seconds 0.4",
+                "--rounds 1 --warm-up-seconds 1 --rows get set",
+            ),
         ],
-        ROUND_TRIP_TABLES,
+        round_trip_tables([*PLACEMENTS.values(), SIX_NODES]),
     ),
     "deployed": Section(
         [
@@ -124,8 +136,9 @@ SECTIONS = {
         [
             Run("deployed", "celery rq --rounds 3 --seconds 1", BRIEF),
             Run("deployed", "sidekiq bullmq --rounds 3 --seconds 1 --warm-up-seconds 1", BRIEF),
+            Run("deployed", "bullmq-prefix --nodes 6 --rounds 3 --seconds 1", BRIEF),
         ],
-        [QUEUE_TABLE],
+        [queue_table(DATABASE_16)],
     ),
     "one-node": Section(
         [Run("cluster", "--nodes 1 --replicas 1 --keys 1000000 --calls 150000 --rounds 3", TINY)],
@@ -136,7 +149,7 @@ SECTIONS = {
         [Table("command", COMMANDS)],
     ),
     "replicated": Section(
-        [Run("replicated", "--keys 30000 --calls 48000 --rounds 3", TINY)],
+        [Run("replicated", "--nodes 3 6 12 --keys 100000 --calls 60000 --rounds 3", TINY)],
         [Table("workload", REPLICATED)],
     ),
     "persistence": Section(

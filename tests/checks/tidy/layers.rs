@@ -131,7 +131,7 @@ const RULES: &[Rule] = &[
     Rule {
         files: &["engine/core/src"],
         except: &["engine/core/src/shard/protocol", "engine/core/src/stats"],
-        names: &["ReplyErrorKind", "ServerError"],
+        names: &["ReplyErrorKind", "ServerError", "SizeError"],
         advice: "decide by the Cause of a Failure",
     },
     Rule {
@@ -143,6 +143,28 @@ const RULES: &[Rule] = &[
         ],
         names: &["Cause::decode"],
         advice: "an answer is decoded when it arrives; pass its Failure on",
+    },
+    Rule {
+        files: &["engine/core/src/shard/features/keyspace"],
+        except: &[],
+        names: &["crate::shard::features::transactions"],
+        advice: "transactions use this feature; choose between them in command_plan.rs",
+    },
+    Rule {
+        files: &["engine/core/src"],
+        except: &["engine/core/src/shard/features/transactions/command_plan"],
+        names: &["CrossSlotStrategy", "is_all_or_nothing"],
+        advice: "match on a plan of command_plan.rs",
+    },
+    Rule {
+        files: &["engine/core/src", "engine/command/src/cross_slot", "engine/command/src/script"],
+        // These apply records, and run no command.
+        except: &[
+            "engine/core/src/shard/features/backup/leader/merge/staging",
+            "engine/core/src/shard/features/transactions/leader/pending_writes",
+        ],
+        names: &["Keyspace::new", "Copies::new"],
+        advice: "open it with the shard's CommandSettings",
     },
 ];
 

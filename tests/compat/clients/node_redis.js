@@ -7,8 +7,9 @@ const main = require("./program.js");
 class Client {
   constructor(mode, nodes) {
     this.cluster = mode === "cluster";
-    // The cluster client reloads its slot map only on MOVED, so it must use each of its slots while
-    // a leaving node still redirects. With few slots it does so even on a busy machine.
+    // Without a MOVED, the cluster client reloads its slot map only after its commands time out. So
+    // it must use each of its slots while a leaving node still redirects. With few slots it does so
+    // even on a busy machine.
     this.slotsMax = this.cluster ? 5 : undefined;
     const roots = nodes.map(({ host, port }) => ({ url: `redis://${host}:${port}` }));
     // One client writes and the other reads. In single mode they use different nodes.

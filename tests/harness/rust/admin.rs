@@ -100,7 +100,7 @@ impl Admin {
         list.as_array().cloned().ok_or_else(|| format!("{path} has no list {field}: {value}"))
     }
 
-    fn json(self, path: &str) -> Result<Value, String> {
+    pub(crate) fn json(self, path: &str) -> Result<Value, String> {
         let (status, body) = self.get(path)?;
         serde_json::from_str(&body)
             .map_err(|error| format!("{path} answers {status}, not JSON: {error}: {body}"))

@@ -43,10 +43,16 @@ impl World {
             let (channel, log) = (self.pick(&CHANNELS), self.pick(&LOGS));
             let publish = format!("{}PUBLISH {channel} #{number}", command_prefix(channel));
             let write = format!("RPUSH {log} #{number}");
+            // With a key in a second slot, publishers compete for locks, and form batches.
+            let is_across = self.is_multi_atomic() && self.time.chance(0.5);
             let last = match kind {
+                0 if self.messaging.uses_scripts && is_across => {
+                    format!("EVAL redis.call('INCR',KEYS[2]){SCRIPT} 2 {log} pushes {publish}")
+                }
                 0 if self.messaging.uses_scripts => format!("EVAL {SCRIPT} 1 {log} {publish}"),
                 0 | 1 => {
-                    for words in ["MULTI", &write, &publish] {
+                    let increment = is_across.then_some("INCR pushes");
+                    for words in ["MULTI", &write, &publish].into_iter().chain(increment) {
                         self.send(index, words, Request::Other);
                     }
                     "EXEC".to_owned()

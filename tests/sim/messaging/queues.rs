@@ -29,7 +29,10 @@ impl World {
         let key = self.pick(&[&LISTS[..], &SORTED_SETS, &STREAMS].concat());
         let count = self.pick(&[1, 1, 1, 3]);
         if self.messaging.uses_scripts && self.time.chance(0.7) {
-            self.push_by_script(index, key, count);
+            // A pipeline forms a batch, between whose members blocked clients pop.
+            for _ in 0..self.pick(&[1, 1, 3]) {
+                self.push_by_script(index, key, count);
+            }
         } else {
             self.push_elements(index, key, count);
         }

@@ -38,8 +38,8 @@ pub fn run_case(case: Case, seed: u64, has_local_reads: bool) -> Outcome {
 }
 
 /// Runs a cluster of three or five nodes without faults under the load of the pairs, with the
-/// default placement of leaders. They may gather once, and must if one host `has_reader`. Otherwise
-/// no leader may change, no node may warn, and every verdict must be OK.
+/// default placement of leaders. On three nodes they may gather once, and must if one host
+/// `has_reader`. Otherwise no leader may change, no node may warn, and every verdict must be OK.
 pub fn run_healthy(seed: u64, nodes: usize, has_reader: bool, span: Duration) -> Outcome {
     let mut setup = Setup::new(&mut Xoshiro256PlusPlus::seed_from_u64(seed), nodes, nodes);
     // Disks are one more source of false alarms.
@@ -149,7 +149,11 @@ impl Run {
                 self.testbed.report(Kind::NotOk, reason);
             }
         }
-        assert!(!has_reader || gathered_at.is_some(), "the reader has not gathered the leaders");
+        if self.testbed.setup.members > 3 {
+            assert_eq!(gathered_at, None, "leaders have gathered on more nodes than replicas");
+        } else {
+            assert!(!has_reader || gathered_at.is_some(), "the reader has gathered no leaders");
+        }
         for (host, text) in self.testbed.world.warnings.clone() {
             self.testbed.report(Kind::FalseAlarm, format!("node-{host} warns: {text}"));
         }

@@ -100,8 +100,8 @@ impl Plan {
         });
         let gap = choose_gap(case, &setup, rng);
         let heals_second_first = rng.random_bool(0.3);
-        // No hot slot leaves a home node.
-        if rng.random_bool(0.25) && !case.has(Condition::HotSlot) {
+        // No hot slot leaves a home node, and a larger cluster has none.
+        if rng.random_bool(0.25) && !case.has(Condition::HotSlot) && members == 3 {
             setup.home = Some(regular[rng.random_range(0..3)]);
         }
         Self { setup, faults, gap, heals_second_first }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_core::node::Persistence;
-use piccolo_core::simulation::LowThresholds;
+use piccolo_core::simulation::{LowThresholds, WrongGuesses};
 use piccolo_schema::ids::Slot;
 use piccolo_wal::SyncPolicy;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -86,6 +86,7 @@ struct Simulation {
     has_local_reads: bool,
     world: World,
     _thresholds: Option<LowThresholds>,
+    _guesses: Option<WrongGuesses>,
     /// Draws the clock jumps, so that they take no numbers from the other faults.
     clock_rng: Xoshiro256PlusPlus,
     replicas: usize,
@@ -125,6 +126,9 @@ impl Simulation {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed);
         let nodes = rng.random_range(3..=5);
         let replicas = [if has_local_reads { 3 } else { 1 }, 2, 3, 3, 3, 3][rng.random_range(0..6)];
+        let has_home = settings.has_home && replicas > 1;
+        // Leaders gather only where every node holds every slot.
+        let (nodes, replicas) = if has_home { (3, 3) } else { (nodes, replicas) };
         // One more host for a node that joins later.
         let shards: Vec<u16> = (0..=nodes).map(|_| rng.random_range(1..=3)).collect();
         let mut world = World::with_replicas(seed, &shards, replicas);
@@ -140,7 +144,6 @@ impl Simulation {
         if let Some(sync) = sync.or(never) {
             (0..=nodes).for_each(|host| world.give_drive(host, Persistence::Keys, sync));
         }
-        let has_home = settings.has_home && replicas > 1;
         if has_home {
             world.allow_gathering();
         }
@@ -170,6 +173,7 @@ impl Simulation {
             has_local_reads,
             world,
             _thresholds: settings.has_low_thresholds.then(LowThresholds::enable),
+            _guesses: settings.has_wrong_guesses.then(WrongGuesses::enable),
             clock_rng: rng,
             replicas,
             sync,

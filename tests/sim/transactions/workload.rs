@@ -32,11 +32,14 @@ const SHARD_PERIOD: u16 = 6;
 /// are lists.
 pub(super) const STRING_NAME: &str = "string";
 
-/// The arguments are pairs of a key and an element, `read`, or `pass` for a push that is undone.
+/// The arguments are pairs of a key and an element, `read`, or `pass` for a push that is undone. A
+/// number asks for so many increments, each of a counter that the previous reply names.
 const SCRIPT: &str = "local replies = {} for i = 1, #ARGV, 2 do \
     if ARGV[i + 1] == 'read' then table.insert(replies, redis.call('LRANGE', ARGV[i], 0, -1)) \
     elseif ARGV[i + 1] == 'pass' then \
     redis.call('RPUSH', ARGV[i], '#0') redis.call('LPOP', ARGV[i]) \
+    elseif tonumber(ARGV[i + 1]) then local n = 0 \
+    for _ = 1, ARGV[i + 1] do n = redis.call('INCRBY', ARGV[i] .. n % 5, n % 97 + 1) end \
     else table.insert(replies, redis.call('RPUSH', ARGV[i], ARGV[i + 1])) end end return replies";
 
 /// A command whose reply matters.
@@ -156,13 +159,7 @@ impl World {
                 let words = format!("BLPOP {} 0.3", self.transactions.empty_list());
                 self.send_awaited(client, &words, Awaited::Timeout);
             }
-            Kind::Script => {
-                let steps = self.random_steps();
-                // Declares all keys, only the first, or none.
-                let declared = self.pick(&[steps.len(), steps.len(), 1, 0]);
-                let keys: Vec<_> = steps[..declared].iter().map(|it| it.key().to_owned()).collect();
-                self.send_script(client, &keys, steps);
-            }
+            Kind::Script => self.send_random_script(client),
         }
     }
 
@@ -199,11 +196,16 @@ impl World {
         self.send_recorded(client, "MULTI", "EXEC", steps);
     }
 
-    /// Sends transactions on any slots, or members of one slot, of which some leave it.
+    /// Sends scripts and transactions on any slots, or members of one slot, of which some leave it.
     fn send_pipeline(&mut self, client: usize) {
         let (first, home) = (self.transactions.history.len(), self.time.random_below(LIST_COUNT));
         let has_home = self.time.chance(0.5);
+        let script_chance = if has_home { 0.0 } else { self.pick(&[0.0, 0.6, 1.0]) };
         for _ in 0..2 + self.time.random_below(4) {
+            if self.time.chance(script_chance) {
+                self.send_random_script(client);
+                continue;
+            }
             let mut steps =
                 vec![if has_home { self.step_on(home, 0.7) } else { self.random_step(0.7) }];
             if self.time.chance(0.3) {
@@ -219,6 +221,14 @@ impl World {
         self.transactions.history[first..].iter_mut().for_each(|it| it.pipeline = Some(first));
     }
 
+    fn send_random_script(&mut self, client: usize) {
+        let steps = self.random_steps();
+        // Declares all keys, only the first, or none.
+        let declared = self.pick(&[steps.len(), steps.len(), 1, 0]);
+        let keys: Vec<_> = steps[..declared].iter().map(|it| it.key().to_owned()).collect();
+        self.send_script(client, &keys, steps);
+    }
+
     fn send_script(&mut self, client: usize, declared: &[String], steps: Vec<Step>) {
         // Spaces separate the arguments of a command.
         let mut words = vec![format!("EVAL {} {}", SCRIPT.replace(' ', "\t"), declared.len())];
@@ -229,6 +239,9 @@ impl World {
         }));
         if declared.len() > 1 && self.time.chance(0.3) {
             words.push(format!("{} pass", self.transactions.empty_list()));
+        }
+        if declared.len() > 1 && self.time.chance(0.2) {
+            words.push(format!("counter {}", self.pick(&[2, 2, 3, 5, 20])));
         }
         self.send_recorded(client, "EVAL", &words.join(" "), steps);
     }

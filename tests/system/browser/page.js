@@ -89,6 +89,7 @@ async function showsThreeMembersAndTheirLoad(page) {
     startLoad(address(number, "client"), ...load);
   }
   await sees(page, "#totals", /3 of 3Operations\/s[1-9][\d,]*Worst p99\d.*Keys20,000/);
+  await sees(page, "#members", /(100\.0%[\d,]+20,000.*){3}/);
   await showsTheSumOfTheRates(page);
   redis("-n", "16", "mset", "a", "1", "b", "2");
   await sees(page, "#databases", /0 to 1520,000-all162[\d.]+\s\w*Bnode-/);

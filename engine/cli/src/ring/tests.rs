@@ -46,7 +46,13 @@ fn view() -> RingView {
         member("cleo", MemberState::Alive),
     ];
     let keys = |member: &MemberStatus| (member.name != "ben").then_some(1234);
-    RingView { nodes: compute_node_shares(&ring, &slots, &members, keys), ring, slots, home: None }
+    RingView {
+        nodes: compute_node_shares(&ring, &slots, &members, keys),
+        ring,
+        ring_leaders: Vec::new(),
+        slots,
+        home: None,
+    }
 }
 
 fn drawn(columns: usize, colored: bool) -> String {

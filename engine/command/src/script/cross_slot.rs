@@ -11,8 +11,11 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
-use piccolo_script::{Code, Host, Input, Machine, MemoryLimit, Registration, ResumableRun};
-use piccolo_store::keyspace::Keyspace;
+use piccolo_script::{
+    Code, Host, Input, LogLine, Machine, MemoryLimit, Registration, ResumableRun,
+};
+use piccolo_store::keyspace::SizeLimits;
+use piccolo_store::keyspace::settings::CommandSettings;
 use piccolo_store::{KeyHasher, Tables};
 
 use super::caller::Caller;
@@ -20,6 +23,7 @@ use super::calls::{CallBuffers, ScriptHost, ScriptRun, reply_limit_error};
 use super::count_use::CountUses;
 use super::execution::Restart;
 use super::gauges::{Killable, ScriptGauges, ScriptKind, ScriptOrigin};
+use super::repetition::{Certainty, Repetition};
 use super::timer::{ScriptTime, Timer};
 use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, forwarded_keys};
 use crate::acl::audit::Audit;
@@ -28,7 +32,7 @@ use crate::function::{FUNCTION_NOT_FOUND_ERROR, Function, SharedCatalog};
 use crate::pubsub::counts::SubscriberCounts;
 use crate::pubsub::{Message, UncommittedMessages};
 use crate::time::TimeSource;
-use crate::{Command, Place, SizeError, lookup};
+use crate::{Command, Place, SessionCommand, SizeError, lookup};
 
 /// The most idle VMs that a shard keeps. Each takes about 400 KiB, and a millisecond to create.
 const SPARE_MACHINES_MAX: usize = 32;
@@ -36,6 +40,10 @@ const SPARE_MACHINES_MAX: usize = 32;
 const SPARE_MACHINES_BYTES_MAX: usize = 256 << 20;
 /// The time limit for the top level of a library (source: redis).
 const LIBRARY_LOAD_TIME_MAX: Duration = Duration::from_millis(500);
+/// How long a script may compute between two calls after a guess, which may cause an endless loop.
+const GUESSED_TIME_MAX: Duration = Duration::from_millis(5);
+/// Ends a run whose result nobody sees.
+const INTERRUPTED_ERROR: &str = "ERR interrupted";
 
 /// Idle VMs, shared by the transactions of one shard.
 #[derive(Clone, Debug, Default)]
@@ -78,15 +86,33 @@ pub struct CrossSlotScripts {
     /// Seeds `math.random` and commands such as SRANDMEMBER.
     seed: u64,
     hasher: KeyHasher,
-    locator: Locator,
-    value_bytes_max: usize,
+    commands: CommandSettings,
 }
 
 impl CrossSlotScripts {
     /// Sets the cluster's locator. The default is the plain one.
     #[must_use]
     pub fn with_locator(self, locator: Locator) -> Self {
-        Self { locator, ..self }
+        Self { commands: CommandSettings { locator, ..self.commands }, ..self }
+    }
+
+    /// Replaces the locator, the size limits and all other settings that commands read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_settings(self, commands: CommandSettings) -> Self {
+        Self { commands, ..self }
+    }
+
+    /// The name of the user whose permissions the scripts have.
+    #[doc(hidden)]
+    pub fn user_name(&self) -> &[u8] {
+        self.caller.actor().user
+    }
+
+    /// Writes the lines that a confirmed run has held for the log and for MONITOR.
+    #[doc(hidden)]
+    pub fn show_output(&self, repetition: &mut Repetition) {
+        repetition.show(&self.audit);
     }
 
     /// Runs the top level of a library, and returns what it registers.
@@ -120,6 +146,8 @@ impl ScriptingState {
         value_bytes_max: usize,
     ) -> CrossSlotScripts {
         self.next_random_seed = self.next_random_seed.wrapping_add(1);
+        let commands = CommandSettings::default();
+        commands.size_limits.set(SizeLimits::new(value_bytes_max, 0));
         CrossSlotScripts {
             libraries: self.libraries.clone(),
             origin: ScriptOrigin::OwnClient,
@@ -135,8 +163,7 @@ impl ScriptingState {
             durability: self.durability,
             seed: hasher.hash(&self.next_random_seed.to_le_bytes()),
             hasher,
-            locator: Locator::default(),
-            value_bytes_max,
+            commands,
         }
     }
 }
@@ -253,17 +280,35 @@ impl CrossSlotScript {
 
     /// Starts the script, or continues it with the `reply` to its last call.
     pub fn resume(&mut self, reply: Option<&[u8]>, now: UnixMillis) -> ScriptProgress {
+        let mut only_run = Repetition::default();
+        only_run.begin(*self.run.random_state(), 0);
+        let progress = self.resume_as(Certainty::Final, &mut only_run, reply, now);
+        progress.expect("a final run is not interrupted")
+    }
+
+    /// As [`Self::resume`], for a run that may be repeated. Returns `None` if the run was
+    /// interrupted, because it needs more certainty to go on.
+    #[doc(hidden)]
+    pub fn resume_as(
+        &mut self,
+        certainty: Certainty,
+        repetition: &mut Repetition,
+        reply: Option<&[u8]>,
+        now: UnixMillis,
+    ) -> Option<ScriptProgress> {
         if self.killable.as_ref().is_some_and(Killable::is_killed) {
-            return ScriptProgress::Aborted(
-                format!("-{}\r\n", self.kind.killed_error()).into_bytes(),
-            );
+            repetition.is_killed = true;
+            let error = format!("-{}\r\n", self.kind.killed_error());
+            return Some(ScriptProgress::Aborted(error.into_bytes()));
+        }
+        if certainty == Certainty::Final {
+            repetition.show(&self.settings.audit);
         }
         let Self { settings, run, limits, tables, timer, time, published, buffers, .. } = self;
         // Scripts that run in one turn must not get the same TIME.
         let now = time.clock.map_or(now, |clock| UnixMillis(clock().as_millis() as u64));
-        let keyspace = &mut Keyspace::new(tables, settings.hasher, now, Version::ZERO, None)
-            .with_locator(&settings.locator)
-            .with_value_bytes_max(settings.value_bytes_max);
+        let keyspace =
+            &mut settings.commands.open(tables, settings.hasher, now, Version::ZERO, None);
         let function_call = self.function_call.as_ref().map(OwnedArgs::args);
         let mut script_run = ScriptRun {
             keyspace,
@@ -290,14 +335,25 @@ impl CrossSlotScript {
             first_key_slot: None,
         };
         let local = ScriptHost { script_run: &mut script_run, buffers };
-        let mut host = SuspendingHost { local, reply, refusal: Vec::new(), call: None };
+        *run.random_state() = repetition.random_state;
+        let mut host = SuspendingHost::new(local, reply, certainty, repetition);
         let mut out = Vec::new();
         settings.gauges.set_resumed(self.kind, settings.origin);
         let is_aborted = run.resume(&mut host, &mut out);
-        let call = host.call;
+        let SuspendingHost { call, is_interrupted, .. } = host;
         let is_aborted = is_aborted.map(|it| it || script_run.has_failed_at_limit(&out));
         self.has_hit_limit = script_run.has_hit_limit;
-        self.end_resume(is_aborted, call, out)
+        repetition.random_state = *run.random_state();
+        repetition.duration += timer.elapsed();
+        repetition.is_killed =
+            is_aborted == Some(true) && !is_interrupted && settings.gauges.is_killed();
+        if is_aborted.is_some()
+            && certainty != Certainty::Final
+            && !buffers.monitor_lines.is_empty()
+        {
+            repetition.monitor_lines.push(std::mem::take(&mut buffers.monitor_lines));
+        }
+        Some(self.end_resume(is_aborted, call, out)).filter(|_| !is_interrupted)
     }
 
     /// Accounts for the time since the script has resumed. `is_aborted` is `None` until it ends.
@@ -358,17 +414,32 @@ struct SuspendingHost<'h, 'r, 'a, 'k> {
     local: ScriptHost<'r, 'a, 'k>,
     /// The reply to the call at which the script was suspended.
     reply: Option<&'h [u8]>,
-    /// The error for a command that the script may not call; otherwise empty.
-    refusal: Vec<u8>,
+    /// The reply to TIME, or the error for a command that the script may not call; otherwise empty.
+    own_reply: Vec<u8>,
     /// The command for which the script is being suspended.
     call: Option<ScriptCall>,
+    certainty: Certainty,
+    repetition: &'h mut Repetition,
+    is_interrupted: bool,
+}
+
+impl<'h, 'r, 'a, 'k> SuspendingHost<'h, 'r, 'a, 'k> {
+    fn new(
+        local: ScriptHost<'r, 'a, 'k>,
+        reply: Option<&'h [u8]>,
+        certainty: Certainty,
+        repetition: &'h mut Repetition,
+    ) -> Self {
+        let own_reply = Vec::new();
+        Self { local, reply, own_reply, call: None, certainty, repetition, is_interrupted: false }
+    }
 }
 
 impl Host for SuspendingHost<'_, '_, '_, '_> {
     /// Whether `call` can answer now. If not, records the command, and the script is suspended.
     fn is_ready(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> bool {
         use Place::{Across, Slot, Split, Sweep};
-        self.refusal.clear();
+        self.own_reply.clear();
         if self.reply.is_some() {
             return true;
         }
@@ -378,17 +449,30 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
             bytes.extend_from_slice(word);
         }
         let (args, run) = (Args::new(&bytes, &spans), &mut *self.local.script_run);
-        let Ok(command) = lookup::resolve(&args) else { return true };
+        let allowed = lookup::resolve(&args)
+            .ok()
+            .filter(|it| run.caller.user().is_none_or(|user| user.allows(it, &args)));
+        // Statistics and the audit log record refusals and flushes at once.
+        let is_recorded = allowed.is_none_or(|it| matches!(it.place, Sweep(_)) && it.is_write());
+        if is_recorded && self.certainty != Certainty::Final {
+            self.is_interrupted = true;
+            Reply::new(&mut self.own_reply, resp3).error(INTERRUPTED_ERROR);
+            return true;
+        }
+        let Some(command) = allowed else { return true };
         if matches!(command.place, Slot(_) | Split(..) | Across(_) | Sweep(_)) {
-            let mut checked = run.caller.check(command, &args, run.audit, run.keyspace.now());
-            if checked.is_ok() && command.is_write() {
-                checked = run.check_write(command, &args);
-            }
-            if let Err(text) = checked {
-                Reply::new(&mut self.refusal, resp3).error(&text);
+            if command.is_write()
+                && let Err(text) = run.check_write(command, &args)
+            {
+                Reply::new(&mut self.own_reply, resp3).error(&text);
                 return true;
             }
             run.show_to_monitors(&args, &mut self.local.buffers.monitor_lines);
+        } else if matches!(command.place, Place::Session(SessionCommand::Time)) {
+            let time = self.repetition.next_time(run.time.next_unix_micros(run.keyspace.now()));
+            Reply::new(&mut self.own_reply, resp3).time_micros(time);
+            run.show_to_monitors(&args, &mut self.local.buffers.monitor_lines);
+            return true;
         } else if !run.needs_subscriber_lookup(command, &args) {
             return true;
         }
@@ -402,12 +486,12 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
         match self.reply.take() {
             Some(error) if SizeError::of(error) == Some(SizeError::Reply) => {
                 self.local.script_run.has_hit_limit = true;
-                self.refusal = reply_limit_error(error);
-                &self.refusal
+                self.own_reply = reply_limit_error(error);
+                &self.own_reply
             }
             Some(reply) => reply,
-            None if self.refusal.is_empty() => self.local.call(words, resp3),
-            None => &self.refusal,
+            None if self.own_reply.is_empty() => self.local.call(words, resp3),
+            None => &self.own_reply,
         }
     }
 
@@ -421,6 +505,19 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
 
     /// The error with which the script must stop now, if any.
     fn end(&mut self) -> Option<String> {
-        self.local.end()
+        let ScriptRun { timer, gauges, .. } = &mut *self.local.script_run;
+        if self.certainty == Certainty::Guessed && !gauges.is_killed() {
+            self.is_interrupted |= timer.has_expired() || timer.elapsed() > GUESSED_TIME_MAX;
+        } else if !self.is_interrupted {
+            return self.local.end();
+        }
+        self.is_interrupted.then(|| INTERRUPTED_ERROR.to_owned())
+    }
+
+    fn log(&mut self, line: LogLine) {
+        match self.certainty {
+            Certainty::Final => line.write(),
+            _ => self.repetition.log_lines.push(line),
+        }
     }
 }

@@ -16,6 +16,8 @@ pub(crate) struct ShardReport {
     pub(crate) ticked_at: Option<Moment>,
     /// Active replicas, as leader or not.
     pub(crate) replicas: u64,
+    /// The keys in them.
+    pub(crate) held_keys: u64,
     /// `replicas`, without those that a stopping node keeps for its next start.
     pub(crate) replicas_to_hand_over: u64,
     /// Replicas that are the only ones of their slots.

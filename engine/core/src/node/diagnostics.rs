@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::Difference;
+use piccolo_admin_api::health::HeldReplicas;
 use piccolo_admin_api::leaders::Home;
 use piccolo_admin_api::service::{ServiceStatus, Unavailable};
 use piccolo_admin_api::shortage::Shortage;
@@ -94,6 +95,17 @@ impl Node {
     /// Whether a member was restarted, and joins once it has replayed its WAL.
     pub fn is_replaying(&self, member: &Member) -> bool {
         self.wal_replay_announcements.is_replaying(&self.state, member)
+    }
+
+    /// The replicas on each live member that reports any, by name.
+    #[doc(hidden)]
+    pub fn held_replicas(&self) -> BTreeMap<String, HeldReplicas> {
+        let held = |member: &Member| {
+            let report = self.state.live_report(member.id).filter(|it| it.held_slots > 0)?;
+            let held = HeldReplicas { slots: report.held_slots.into(), keys: report.held_keys };
+            Some((member.name.clone(), held))
+        };
+        self.state.members().filter_map(held).collect()
     }
 
     /// The version of each live member, by name.

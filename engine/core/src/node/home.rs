@@ -1,7 +1,7 @@
 //! Gathers leaders on one node, the *home node*, through the nodes' reports.
 //!
-//! Its claim works like that for a [hot slot](super::hot_slots), but covers all slots that the node
-//! holds. The [`policy`] decides when to make and to end it.
+//! Its claim works like that for a [hot slot](super::hot_slots), but covers all slots. The
+//! [`policy`] decides when to make and to end it.
 
 mod policy;
 
@@ -42,6 +42,11 @@ impl HomeClaims {
         self.winner.map(|(_, node, _)| node)
     }
 
+    /// Whether leaders are gathered, or may be within seconds.
+    pub(super) fn is_active(&self, state: &NodeState) -> bool {
+        self.winner.is_some() || self.policy.expects_claim() && !state.is_rebalancing_paused()
+    }
+
     pub(super) fn describe(&self, state: &NodeState) -> Option<Home> {
         let (_, node, reason) = self.winner?;
         // A failed node keeps its claim until it is declared dead, but leads nothing.
@@ -75,13 +80,15 @@ impl HomeClaims {
         }
         let was_paused = now.since(self.next_window_at) >= PAUSE_MAX;
         self.next_window_at = now + WINDOW;
-        let mut own =
-            if can_have_home(state) { self.measure(shards) } else { HomeReport::default() };
-        own.vetoes = shards.iter().any(|it| it.vetoes_home);
+        let is_too_large = has_more_nodes_than_replicas(state);
+        let measures = can_have_home(state) && !is_too_large;
+        let mut own = if measures { self.measure(shards) } else { HomeReport::default() };
+        // A node of release 0.5.0 would claim in a larger cluster too, but obeys a veto.
+        own.vetoes = is_too_large || shards.iter().any(|it| it.vetoes_home);
         let nodes: Vec<_> = state.members().filter_map(|it| node_work(state, it, own)).collect();
-        let decision = if !can_have_home(state) || nodes.iter().any(|it| it.work.vetoes) {
+        let decision = if !measures || nodes.iter().any(|it| it.work.vetoes) {
             self.policy = Policy::default();
-            Decision::Spread("the members or their settings do not allow it")
+            Decision::Spread("the number of nodes, a release or a setting does not allow it")
         } else if was_paused {
             Decision::Spread("it was paused")
         } else {
@@ -90,9 +97,6 @@ impl HomeClaims {
         let (me, before) = (state.me(), state.own_report().home);
         let is_home = self.node() == Some(me);
         match decision {
-            Decision::Gather(node, reason) if node == me && is_home => {
-                (own.generation, own.reason) = (before.generation, reason as u8);
-            }
             Decision::Gather(node, reason) if node == me && may_claim(state) => {
                 own.generation = self.winner.map_or(1, |(highest, ..)| highest.saturating_add(1));
                 own.reason = reason as u8;
@@ -130,19 +134,23 @@ impl HomeClaims {
         report.commands = commands.saturating_sub(local_reads) as u32;
         report.routed_percent = (100 * routed / commands.max(1)) as u8;
         report.transactions = sum(|it| it.transactions) as u32;
-        report.conflicts = sum(|it| it.conflicts) as u32;
         report.busy_percent = busy.unwrap_or(0).min(100) as u8;
         report
     }
 }
 
-/// An older node would take its slots back. In a large cluster, one node holds few of the slots,
-/// and has no current rates of most members.
+/// An older node would take its slots back. In a large cluster, a node has no current rates of
+/// most members.
 fn can_have_home(state: &NodeState) -> bool {
     state.members.supports(RELEASE_0_5)
         && state.target.placement.replicas() > 1
         && !state.members.peers.is_empty()
         && !state.is_in_large_cluster()
+}
+
+fn has_more_nodes_than_replicas(state: &NodeState) -> bool {
+    let placement = &state.target.placement;
+    placement.candidates().iter().filter(|it| it.weight > 0).count() > placement.replicas()
 }
 
 fn may_claim(state: &NodeState) -> bool {
@@ -151,9 +159,10 @@ fn may_claim(state: &NodeState) -> bool {
 
 fn node_work(state: &NodeState, member: &Member, own: HomeReport) -> Option<NodeWork> {
     let report = state.live_report(member.id)?;
+    let holds_all = state.target.placement.ranges().all(|(_, owners)| owners.contains(&member.id));
     Some(NodeWork {
         node: member.id,
-        can_be_home: member.said == State::Alive && !report.ails,
+        can_be_home: holds_all && member.said == State::Alive && !report.ails,
         work: if member.id == state.me() { own } else { report.home },
     })
 }

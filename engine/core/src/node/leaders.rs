@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use piccolo_admin_api::leaders::{Handover, HandoverReason};
 use piccolo_admin_api::slow_node::SlowCause;
-use piccolo_gossip::NodeReport;
+use piccolo_admin_api::status::{RangeStatus, SlotRangeStatus};
+use piccolo_gossip::{NodeReport, State};
 use piccolo_ring::placement::Placement;
-use piccolo_schema::features::RELEASE_0_5;
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
 use super::NodeState;
 use super::status::HEALTHY_AFTER;
+use crate::leadership::listing::SlotListing;
 use crate::leadership::{Leadership, Link, NodeFault};
 
 /// How long a change of the reported links takes to count. The peers of an isolated node report it
@@ -23,6 +25,9 @@ const LINKS_DELAY: Duration = Duration::from_secs(1);
 
 /// How long after the end of a fault the return of leadership does not count as rebalancing.
 const RETURN_TIME: Duration = Duration::from_secs(20);
+
+/// How long the [`SlotListing`] outlasts gathering. Some slots return only after [`RETURN_TIME`].
+const LISTING_TIME: Duration = Duration::from_secs(10);
 
 /// The slots that should not be led by their first owner on the ring.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -39,6 +44,25 @@ impl Handovers {
         let found = self.0.iter().find(|(_, slots)| slots.binary_search(&slot).is_ok());
         found.map(|(handover, _)| handover)
     }
+
+    /// The leaders that `target` would have without these handovers; empty if there are none.
+    #[doc(hidden)]
+    pub fn ring_leaders(&self, target: &[RangeStatus]) -> Vec<SlotRangeStatus> {
+        let mut ranges: Vec<SlotRangeStatus> = Vec::new();
+        let target = target.iter().filter(|_| !self.0.is_empty());
+        for (slot, of) in target.flat_map(|it| (it.first..=it.last).map(move |slot| (slot, it))) {
+            let leader = self.of(Slot::of_hash(slot)).map(|it| &it.from).or(of.owners.first());
+            match ranges.last_mut() {
+                Some(range) if range.leader.as_ref() == leader => range.last = slot,
+                _ => ranges.push(SlotRangeStatus {
+                    first: slot,
+                    last: slot,
+                    leader: leader.cloned(),
+                }),
+            }
+        }
+        ranges
+    }
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +75,9 @@ pub(super) struct Leaders {
     last_affected_at: BTreeMap<NodeId, Moment>,
     /// The current or former home node, and the fewest slots that it has led since its claim ended.
     last_home: Option<(NodeId, u16)>,
+    /// The placement before its owners were sorted.
+    ring: Option<Arc<Placement>>,
+    listing_ends_at: Moment,
 }
 
 impl Leaders {
@@ -107,8 +134,34 @@ impl Leaders {
         Some(*node)
     }
 
+    /// What cluster clients are told. `is_gathering` must be true before the first slot moves,
+    /// which another node may do before this one knows of the claim.
+    pub(super) fn slot_listing(
+        &mut self,
+        state: &NodeState,
+        now: Moment,
+        is_gathering: bool,
+        is_unreachable: impl Fn(NodeId) -> bool,
+    ) -> Option<SlotListing> {
+        if is_gathering || self.last_home.is_some() {
+            self.listing_ends_at = now + LISTING_TIME;
+        }
+        let is_healthy = |node: &NodeId| {
+            !is_unreachable(*node)
+                && !self.inputs.faults.contains_key(node)
+                && !self.inputs.unreliable_links.iter().any(|it| it.ends().contains(node))
+        };
+        let alive = state.members().filter(|it| it.state == State::Alive).map(|it| it.id);
+        (now < self.listing_ends_at).then(|| SlotListing {
+            ring: self.ring.clone().filter(|_| state.members.supports(RELEASE_0_6)),
+            healthy_nodes: alive.filter(is_healthy).collect(),
+            leadership: self.inputs.clone(),
+        })
+    }
+
     /// Sorts each slot's owners by rank, and records why their order differs from the ring's.
     pub(super) fn sort_owners(&mut self, ring: Placement) -> Placement {
+        self.ring = Some(Arc::new(ring.clone()));
         let inputs = &*self.inputs;
         if inputs.affects_no_slot() {
             self.handovers = Handovers::default();

@@ -88,9 +88,12 @@ impl Node {
 
     /// Sends the shards the conditions if they have changed.
     pub(super) fn update_conditions(&mut self, now: Moment) {
+        let is_gathering = self.home.is_active(&self.state);
+        let is_unreachable = |node| self.links.is_unreachable(&self.state, node);
         self.outputs.set_conditions(Conditions {
             disks: self.slow_disks.member_disks(&self.state, now),
             leadership: self.leaders.inputs.clone(),
+            slot_listing: self.leaders.slot_listing(&self.state, now, is_gathering, is_unreachable),
             has_earlier_long_grants: self.has_earlier_long_grants,
             is_time_unchecked: self.clock.is_unchecked(),
             awaits_peer_time: self.clock.awaits_peer_time(&self.state, now),

@@ -59,7 +59,7 @@ impl ShardBuilder {
         if self.compatible_with.is_some() {
             let features = Release::supported_features(self.compatible_with);
             shard.env.peers.handshake.features = features;
-            shard.env.context.members = Members { features, ..Members::default() }.into();
+            shard.env.context.replace_members(Members { features, ..Members::default() }.into());
         }
         shard.set_container_bytes(self.container_bytes);
         if let Some((client_bytes, command_bytes)) = self.derived_limits {

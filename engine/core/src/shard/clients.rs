@@ -46,6 +46,7 @@ use crate::shard::features::messaging::leader::tick_standing_requests;
 use crate::shard::features::pubsub::leader::send_overdue_transfers;
 use crate::shard::features::registers::RegisterDriver;
 use crate::shard::features::settings::SettingsState;
+use crate::shard::features::transactions::coordinator::attempt::guesses::Guesses;
 use crate::shard::features::transactions::coordinator::queues::Queues;
 use crate::shard::features::transactions::coordinator::submit::HotSlots;
 use crate::shard::features::transactions::leader::Unresolved;
@@ -86,6 +87,8 @@ pub(crate) struct Clients {
     pub(crate) migrate_targets: Box<TargetConnections>,
     /// The slots to whose leaders coordinators submit their transactions.
     pub(crate) hot_slots: HotSlots,
+    /// What coordinators expect the calls of scripts to reply.
+    pub(crate) guesses: Guesses,
     /// The transactions that were submitted to this shard.
     pub(crate) submissions: Box<Queues>,
     /// Reused for each fast-path reply that has to wait behind a pending one.
@@ -117,6 +120,7 @@ impl Clients {
             library_waiters: Vec::new(),
             migrate_targets: Box::default(),
             hot_slots: HotSlots::default(),
+            guesses: Guesses::default(),
             submissions: Box::default(),
             reply_buffer: Vec::new(),
             corked_connections: Corks::default(),

@@ -18,10 +18,12 @@ use piccolo_command::Command;
 use piccolo_command::script::gauges::ScriptKind;
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
+use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
+use piccolo_store::keyspace::settings::CommandSettings;
 
 use crate::interface::shared::SharedState;
 use crate::interface::{Conditions, ShardReport};
@@ -71,6 +73,8 @@ pub(crate) struct Context {
     /// The target placement: which nodes should hold each slot.
     pub(crate) target: Arc<TargetPlacement>,
     pub(crate) settings: Settings,
+    /// Opens every keyspace in which a command runs. It is derived from the other fields.
+    pub(crate) command_settings: CommandSettings,
     pub(crate) users: UserView,
     /// Some client of the node listens with MONITOR.
     pub(crate) is_monitored: bool,
@@ -126,6 +130,7 @@ impl Context {
             earlier_grants_end: Moment(0),
             target: Arc::default(),
             settings: Settings::new(limits, password, acks),
+            command_settings: CommandSettings::default(),
             users: UserView::new(shared[0].users().clone()),
             is_monitored: false,
             skips_checks: true,
@@ -148,6 +153,7 @@ impl Context {
         context.counters.expired.fields =
             context.own_shared_counters().info().expired_fields.clone();
         context.update_memory_limit();
+        context.update_command_settings();
         context.update_node_password();
         context
     }
@@ -168,6 +174,17 @@ impl Context {
     pub(crate) fn set_locator(&mut self, locator: Locator) {
         self.counters.key_sampler.locator.clone_from(&locator);
         self.locator = locator.with_database_count(self.locator.database_count());
+        self.update_command_settings();
+    }
+
+    pub(crate) fn update_command_settings(&mut self) {
+        self.command_settings = CommandSettings {
+            locator: self.locator.clone(),
+            size_limits: self.command_settings.size_limits.clone(),
+            policy: self.memory.policy,
+            lacking_features: self.members.lacking(SUPPORTED),
+            bloom_defaults: self.settings.bloom_defaults,
+        };
     }
 
     /// Whether the node has not entered a cluster yet. This corresponds to Redis' LOADING state.
@@ -190,6 +207,7 @@ impl Context {
     pub(crate) fn replace_members(&mut self, members: Arc<Members>) -> Arc<Members> {
         let before = std::mem::replace(&mut self.members, members);
         self.update_memory_limit();
+        self.update_command_settings();
         before
     }
 
@@ -227,6 +245,7 @@ impl Context {
             Setting::BloomExpansion(factor) => self.settings.bloom_defaults.expansion = *factor,
             with_field => self.settings.assign(with_field),
         }
+        self.update_command_settings();
         self.update_memory_limit();
     }
 

@@ -1,16 +1,24 @@
 //! The shard's environment: context, mesh and peers, which the higher parts borrow for one call.
 
 use piccolo_ring::group::{Lane, Presence};
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::Validity;
+use piccolo_schema::time::Moment;
 
 use crate::shard::context::Context;
 use crate::shard::mesh::SiblingShardMesh;
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotWorkRequest};
+use crate::shard::mesh::work::{
+    ANY_TERM, Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
+};
 use crate::shard::peers::Peers;
+use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
+
+/// The id of a request whose answers are ignored.
+pub(crate) const UNANSWERED_ID: u64 = u32::MAX as u64;
 
 /// The lower parts of a shard: shared state, and the channels to sibling shards and other nodes.
 #[derive(Debug)]
@@ -26,6 +34,26 @@ pub(crate) struct ShardEnv {
 }
 
 impl ShardEnv {
+    /// A request for the shard that owns `slot`, whether or not it leads the slot.
+    pub(crate) fn direct_request<'a>(
+        &self,
+        slot: Slot,
+        database: Database,
+        body: &'a [u8],
+    ) -> SlotWorkRequest<'a> {
+        let head = SlotRequestHeader {
+            slot,
+            database,
+            kind: Kind::Direct,
+            resp3: false,
+            redirect_round: 0,
+            source: self.request_source(),
+            deadline: Moment::NEVER,
+            term: ANY_TERM,
+        };
+        SlotWorkRequest { head, body }
+    }
+
     pub(crate) fn new(context: Context) -> Self {
         let mesh = SiblingShardMesh::new(context.index, context.shards);
         Self { context, mesh, peers: Peers::new(), shared_command_buffers: Lender::default() }

@@ -102,8 +102,8 @@ impl Kind {
         let feature = match self {
             Self::Command | Self::Transaction => None,
             Self::FollowerRead => Some(RELEASE_0_5),
-            _ if ShardMessage::has_tag(body) => ShardMessage::decode(body).map(|it| it.feature()),
             Self::Step => Step::decode(body).map(|it| it.feature()),
+            _ if ShardMessage::has_tag(body) => ShardMessage::decode(body).map(|it| it.feature()),
             Self::Backup => Some(if backup::is_merge(body) { MERGES } else { BACKUPS }),
             Self::Direct => Direct::decode(body).map(|it| it.feature()),
             _ => Internal::decode(body).map(|it| it.feature()),

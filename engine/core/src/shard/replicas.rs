@@ -38,6 +38,7 @@ pub(crate) mod partition;
 pub(crate) mod pending_checks;
 mod prefetch;
 mod read_permits;
+mod readable_slots;
 mod replica_fsyncs;
 mod reservations;
 pub(crate) mod routes;
@@ -47,6 +48,7 @@ pub(crate) mod substitutes;
 pub(crate) mod successor;
 pub(crate) mod system_keys;
 pub(crate) mod wal;
+mod watch_records;
 
 use std::collections::BTreeMap;
 
@@ -73,6 +75,7 @@ use observer::Observer;
 use partition::SlotPartition;
 use pending_checks::PendingChecks;
 use read_permits::ReadPermits;
+use readable_slots::SweepCache;
 use reservations::Reservations;
 use routes::Routes;
 use scratch::Scratch;
@@ -131,6 +134,7 @@ pub(crate) struct Replicas<O> {
     pub(crate) awaiting_scrub: SlotSet,
     /// The slots that the scrub is to compare soon, when they are led here.
     pub(crate) unverified: SlotSet,
+    sweep_cache: Option<Box<SweepCache>>,
     /// Dropped tables, which are freed a little in each turn.
     pub(crate) lazy_free: LazyFree,
     /// Buffers that are reused between calls, to avoid allocations.

@@ -51,7 +51,7 @@ pub(crate) struct Slots {
     /// This shard's state as a participant in transactions across slots.
     pub(crate) participants: Participants,
     pub(crate) submissions: Box<Submissions>,
-    sequences: Box<Sequences>,
+    pub(crate) sequences: Box<Sequences>,
     backups: Backups,
     pub(crate) used_keys: UsedKeys,
     /// The timeout of requests: `--leader-wait`.

@@ -41,3 +41,4 @@ mod transactions;
 mod waiters;
 mod wal;
 mod watch;
+mod watch_transfers;

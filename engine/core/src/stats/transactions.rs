@@ -29,6 +29,12 @@ pub struct TransactionGauges {
     pub pipeline_batches: BatchGauges,
     /// Batches of one connection's scripts and transactions in one slot.
     pub sequences: BatchGauges,
+    /// Passes over the members of a batch, or over a script that runs alone.
+    #[doc(hidden)]
+    pub passes: Gauge,
+    /// How often a coordinator has sent commands to slots, and waited for their replies.
+    #[doc(hidden)]
+    pub rounds: Gauge,
     /// Attempts that were repeated because another transaction had locked a key.
     pub conflict_retries: Gauge,
     /// Attempts that were repeated because a lock was lost.

@@ -28,7 +28,6 @@ pub(crate) struct WorkTotals {
     pub(crate) are_reads_local: bool,
     pub(crate) routed_commands: u64,
     pub(crate) transactions: u64,
-    pub(crate) conflicts: u64,
     pub(crate) busy_micros: u64,
 }
 
@@ -46,8 +45,6 @@ impl WorkTotals {
             are_reads_local: counters.key_sampler.are_reads_local,
             routed_commands: counters.routed_commands,
             transactions: gauges.committed.get() + gauges.aborted.get(),
-            // Group commit hides the conflicts that its members would have.
-            conflicts: gauges.conflict_retries.get() + gauges.hot_slot_batches.members.get(),
             busy_micros: counters.busy_micros,
         }
     }

@@ -523,6 +523,10 @@ fn add_transaction_metrics(shards: &[SharedCounters], out: &mut Families) {
     let lost_lock = sum(shards, |it| &it.transactions.lost_lock_retries);
     out.counter("piccolo_transaction_retries_total", "Attempts that were repeated.")
         .set_by("cause", [("conflict", conflict), ("lost_lock", lost_lock)]);
+    out.counter("piccolo_transaction_passes_total", "Passes over batches and scripts.")
+        .set(sum(shards, |it| &it.transactions.passes));
+    out.counter("piccolo_transaction_rounds_total", "Rounds of commands that coordinators sent.")
+        .set(sum(shards, |it| &it.transactions.rounds));
     out.counter("piccolo_lock_waits_total", "Requests that have waited for a transaction's lock.")
         .set(sum(shards, |it| &it.transactions.lock_waits));
     out.gauge("piccolo_locked_slots", "Slots in which a transaction holds locks.")

@@ -24,6 +24,7 @@ interface Problem {
 
 interface ClusterReply {
   hints?: string[];
+  held?: Record<string, HeldReplicas | undefined>;
   home?: { node: string; reason: string };
   service: { slots_unreadable: number };
   security_warnings: string[];
@@ -38,6 +39,8 @@ interface ClusterReply {
   nodes: NodeHealth[];
   disk?: DiskStatus;
 }
+
+type HeldReplicas = Record<"slots" | "keys", number>;
 
 interface ActivityReply {
   per_second: ActivityCounts;
@@ -143,6 +146,7 @@ interface ClusterEvent {
 interface RingReply {
   digest: string;
   ranges: RangeStatus[];
+  ring_leaders?: SlotRangeStatus[];
 }
 
 interface RangeStatus {

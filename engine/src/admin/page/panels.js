@@ -1,7 +1,7 @@
 // Draws each panel of the page from the node's latest replies.
 
 /* global ago, byId, bytes, chart, colourOf, count, duration, fact, facts, html, latency, latestOf,
-   ledBy, percent, prose, ringPicture, shareOf, show, sum, tableParts */
+   ledBy, percent, prose, ringPicture, shareOf, show, SLOTS, sum, tableParts */
 /* exported drawActivity, drawDatabases, drawDisk, drawHealth, drawHistory, drawHotKeys, drawLoad,
    drawHotSlots, drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio,
    trafficSeries */
@@ -166,9 +166,13 @@ function drawMembers({ cluster, members, present, next }, chosen, listsAll) {
     const [now, then] = [present, next].map((of) => percent(shareOf(ledBy(of, member.name))));
     // The ring still assigns slots to a member that is down, but no slot migrates to it.
     const share = now === then || isDown(member) ? now : `${now} \u2192 ${then}`;
-    return [nameCell(member, chosen), stateCell(member), share, ...(node ? nodeCells(node) : [])];
+    const cells = node ? nodeCells(node, cluster.held?.[member.name]) : [];
+    return [nameCell(member, chosen), stateCell(member), share, ...cells];
   };
-  const heads = ["Node", "State", "Share", "Keys", "Memory", "Client ops/s", "p99", "Clients"];
+  const heads = [
+    "Node", "State", "Slots led", "Slots held", "Keys led", "Keys held", "Memory", "Client ops/s",
+    "p99", "Clients",
+  ];
   const isLarge = members.length > MEMBERS_LISTED_MAX;
   /** @type {(member: MemberStatus, at: number) => boolean} */
   const isListed = ({ name }, at) => listsAll || at < MEMBERS_SELECTED || name === chosen;
@@ -193,12 +197,17 @@ function stateCell({ name, state }) {
   return [badge(state), state === "dead" && html("button", removal, "Remove")];
 }
 
-/** @type {(node: NodeHealth) => string[]} */
-function nodeCells({ keys, memory_used_bytes: used, memory_limit_bytes: limit, load }) {
-  const held = [count(keys), limit ? `${bytes(used)} of ${bytes(limit)}` : bytes(used)];
-  if (!load) return held;
+/** @type {(node: NodeHealth, held?: HeldReplicas) => string[]} */
+function nodeCells({ keys, memory_used_bytes: used, memory_limit_bytes: limit, load }, held) {
+  const sizes = [
+    held ? percent(held.slots / SLOTS) : "-",
+    count(keys),
+    held ? count(held.keys) : "-",
+    limit ? `${bytes(used)} of ${bytes(limit)}` : bytes(used),
+  ];
+  if (!load) return sizes;
   const { commands_per_second: rate, p99_micros: p99, connections } = load;
-  return [...held, rate || connections ? count(rate) : "-", latency(p99), count(connections)];
+  return [...sizes, rate || connections ? count(rate) : "-", latency(p99), count(connections)];
 }
 
 /** @type {(seen: Survey, chosen: string | null, located: Located | null) => void} */
@@ -255,7 +264,7 @@ function drawList(id, heads, rows) {
 
 // Nodes report only the single-slot databases separately.
 /** @type {(cluster: ClusterReply) => void} */
-function drawDatabases({ nodes, locator, shared_slot: shared }) {
+function drawDatabases({ nodes, locator, home, shared_slot: shared }) {
   /** @param {NodeHealth} node */
   const led = ({ name, databases = [] }) => databases.map((database) => ({ ...database, name }));
   const whole = nodes.flatMap(led).sort((one, other) => one.number - other.number);
@@ -266,7 +275,7 @@ function drawDatabases({ nodes, locator, shared_slot: shared }) {
   const listed = locator?.single_slot_databases.join(", ");
   if (shared) rows.unshift([`${listed}`, count(shared.keys), bytes(shared.bytes), shared.leader]);
   const others = listed ? "Spread" : "0 to 15";
-  drawList("databases", heads, [[others, count(spread), "-", "all"], ...rows]);
+  drawList("databases", heads, [[others, count(spread), "-", home?.node ?? "all"], ...rows]);
 }
 
 /** @type {(seen: Survey) => void} */

@@ -1,7 +1,7 @@
 // SVG graphics: the ring diagram and the time series charts.
 
-/* global ago, count, html, latestOf, sum, svg */
-/* exported assignColours, chart, colourOf, ledBy, ringPicture, shareOf */
+/* global ago, bytes, count, html, latestOf, sum, svg */
+/* exported SLOTS, assignColours, chart, colourOf, ledBy, ringPicture, shareOf */
 
 const SLOTS = 16384;
 // Distinguishable with every kind of color blindness (source: Okabe and Ito).
@@ -71,13 +71,13 @@ function band(ranges, names, radius, width) {
 
 // Draws the slots of these members, with a needle at `slot` if it is given.
 /** @type {(seen: Survey, names: string[], slot: number | undefined) => Child[]} */
-function ringPicture({ cluster, present, next }, names, slot) {
+function ringPicture({ cluster, present, next, ring }, names, slot) {
   const led = shareOf(present.filter((range) => names.some((name) => name === range.leader)));
   const served = Math.min(led * SLOTS, SLOTS - cluster.service.slots_unreadable);
   const needle = { stroke: "var(--text)", "stroke-width": 3, "stroke-linecap": "round" };
   return [
-    band(present, names, 91, 22),
-    band(next, names, 70, 10),
+    band(ring.ring_leaders ?? next, names, 91, 22),
+    band(present, names, 70, 10),
     slot !== undefined && svg("path", { d: `M${point(slot, 58)}L${point(slot, 108)}`, ...needle }),
     svg("text", { class: "large" }, count(served)),
     svg("text", { y: 16 }, `of ${count(SLOTS)} slots`),
@@ -99,7 +99,8 @@ function chart(samples, lines, format) {
   const fields = /** @type {Series[]} */ (Object.keys(lines));
   const latest = latestOf(samples);
   const values = fields.flatMap((field) => samples.map((of) => of[field] || 0));
-  const top = roundUp(Math.max(10, ...values));
+  const highest = Math.max(10, ...values);
+  const top = format === bytes ? 2 ** Math.ceil(Math.log2(highest)) : roundUp(highest);
   const span = Math.max(CHART_MILLIS_MIN, latest.at - samples[0].at);
   /** @type {(field: Series) => (sample: Sample, at: number) => string} */
   const step = (field) => (sample, at) => {

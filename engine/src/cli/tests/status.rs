@@ -100,9 +100,9 @@ fn a_cluster_that_is_well_fits_on_one_screen() {
          replicas 2 configured\n\
          survives a node's loss: no, slots would have no majority without anna\n\
          moves    none in progress\n\n\
-         NODE  STATE  READY  SLOTS LED  KEYS  MEMORY   LIMIT\n\
-         anna  alive  yes    8192       10    3.0 MiB  -\n\
-         ben   alive  yes    8192       10    3.0 MiB  -\n"
+         NODE  STATE  READY  SLOTS LED  HELD  KEYS LED  HELD  MEMORY   LIMIT\n\
+         anna  alive  yes    8192       -     10        -     3.0 MiB  -\n\
+         ben   alive  yes    8192       -     10        -     3.0 MiB  -\n"
     );
     let (_, json) = run_status(healthy(), Output::Json, false, true);
     assert!(json.contains(r#""state": "OK""#), "{json}");
@@ -125,7 +125,10 @@ fn a_lost_majority_comes_first_and_says_what_to_do() {
     assert!(lines[0].ends_with("see `piccolo recover --admin ADDR`"), "{text}");
     assert_eq!(lines[1], "", "that nobody is ready is no news");
     assert!(text.contains("\nmembers  1 alive, 1 dead\nslots    0 of 16384 led\n"), "{text}");
-    assert!(text.ends_with("\nben   dead   -      -          -     -        -\n"), "{text}");
+    assert!(
+        text.ends_with("\nben   dead   -      -          -     -         -     -        -\n"),
+        "{text}"
+    );
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use piccolo_admin_api::leaders::Home;
 use piccolo_admin_api::status::{DiskState, DiskStatus, ReactorCounts};
 use piccolo_core::admin_status::{self, EventSubjects, RouteTable};
 use piccolo_core::node::{Node, Persistence};
@@ -30,6 +31,7 @@ pub(super) struct StatusPublisher {
     log_level: LogLevel,
     /// As of the last recorded events, with the fault of the disk.
     event_subjects: (EventSubjects, u64),
+    recorded_home: Option<Home>,
     logged_warnings: Vec<String>,
 }
 
@@ -50,6 +52,7 @@ impl StatusPublisher {
             tls,
             log_level,
             event_subjects,
+            recorded_home: None,
             logged_warnings,
         }
     }
@@ -72,6 +75,11 @@ impl StatusPublisher {
             tracing::warn!("unprotected: {warning}");
         }
         self.logged_warnings = warnings;
+        let home = node.home_node();
+        if home != self.recorded_home {
+            self.view.record_home(Clock::uptime(now).as_secs(), home.as_ref());
+            self.recorded_home = home;
+        }
         let subjects = (EventSubjects::of(node), SharedCounters::disk_fault(&self.shard_counters));
         if subjects != self.event_subjects {
             self.event_subjects = subjects;
@@ -120,6 +128,7 @@ impl StatusPublisher {
             handovers: node.handovers().clone(),
             local_reads_obstacle: node.local_reads_obstacle(),
             home: node.home_node(),
+            held: node.held_replicas(),
             locator: node.locator().cloned(),
             service,
             shared_slot: admin_status::shared_slot(node),

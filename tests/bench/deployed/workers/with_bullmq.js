@@ -15,7 +15,11 @@ const queues = urls.map((url, worker) => {
     if (hasNext) await queue.add("job", { number: number + Number(chains) });
     appendFileSync("runs", `${number} ${worker} ${hasNext ? "more" : "last"}\n`);
   }
-  new Worker("mail", perform, options).on("failed", (_, error) => console.error(error));
+  // A failed job ends its chain, which would otherwise show only as a lost job after a long wait.
+  new Worker("mail", perform, options).on("failed", (_, error) => {
+    console.error(error);
+    process.exit(1);
+  });
   return queue;
 });
 

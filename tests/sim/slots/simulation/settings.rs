@@ -22,6 +22,8 @@ pub(super) struct Settings {
     pub(super) has_unsynced_disks: bool,
     /// The core treats a few slots as many, and short values as large.
     pub(super) has_low_thresholds: bool,
+    /// Scripts across slots get only wrong guesses.
+    pub(super) has_wrong_guesses: bool,
     /// A host, and the release as which it acts.
     older_member: Option<(usize, Release)>,
     event_classes: &'static str,
@@ -59,6 +61,7 @@ impl Settings {
             event_classes: ["Ex", "KEAnm", "", "", ""][(seed % 5) as usize],
             older_member: release.map(|it| (rng.random_range(0..3), it)),
             has_low_thresholds: !matches!(seed % 11, 7 | 9),
+            has_wrong_guesses: seed % 3 == 1,
             atomicity,
             pipeline_order,
         }

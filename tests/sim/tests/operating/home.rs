@@ -5,8 +5,9 @@ use piccolo_core::shard::ListenerKind;
 use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::Term;
 use piccolo_sim::client::Expected;
+use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
-use piccolo_sim::reply::line;
+use piccolo_sim::reply::{Value, line};
 
 use super::*;
 
@@ -17,7 +18,6 @@ const ALL: usize = Slot::COUNT as usize;
 const SET: &str = "SET k# v";
 const TWO_KEYS: &str = "MULTI; SET a# v; SET b# v; EXEC";
 const HOT_KEY: &str = "MULTI; SET a# v; INCR hot; EXEC";
-const SCRIPT: &str = "EVAL return{redis.call('incr',KEYS[1]),redis.call('incr',KEYS[2])} 2 a b";
 
 /// Three nodes with round trips of 1 ms and fsyncs of 2 ms.
 struct Scenario {
@@ -117,6 +117,8 @@ impl Scenario {
         for host in 0..3 {
             let shown = self.world.instance(host).node.home_node().map(|it| (it.node, it.reason));
             assert_eq!(shown, Some((format!("node-{home}"), reason)), "{work:?}");
+            let held = self.world.instance(host).node.held_replicas().into_values();
+            assert_eq!(held.map(|it| it.slots as usize).collect::<Vec<_>>(), [ALL; 3]);
             assert_eq!(status_at(&mut self.world, host), (Grade::Ok, String::new()));
         }
         home
@@ -143,15 +145,45 @@ fn leaders_follow_the_clients_within_30_seconds() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn conflicts_of_spread_clients_gather_leaders_despite_load() {
-    for_seeds("conflicts_of_spread_clients_gather_leaders_despite_load", 0..1, |seed| {
-        for operation in [HOT_KEY, SCRIPT] {
-            let mut it = Scenario::new(seed, &[0, 1, 2]);
-            it.busy_percent = 100;
-            it.load(operation, 25);
-            it.assert_gathered(HomeReason::Conflicts);
-            it.assert_moves_nothing(operation, 20);
-        }
+fn a_fourth_node_spreads_the_leaders_at_once() {
+    for_seeds("a_fourth_node_spreads_the_leaders_at_once", 0..1, |seed| {
+        let mut world = World::with_replicas(seed, &[1; 4], 3);
+        world.allow_gathering();
+        start_all(&mut world, 3);
+        world.settle(60 * SECOND);
+        world.gather_leaders(0);
+        world.start(3, &StartMode::Join(vec![0]));
+        world.run_until("the claim ends", 3 * SECOND, |world| {
+            (0..4).all(|host| world.instance(host).node.home_node().is_none())
+        });
+        world.settle(60 * SECOND);
+        world.run(2 * SECOND);
+        let mut it = Scenario { world, clients: Vec::new(), operations: 0, busy_percent: 0 };
+        let spread = it.counts();
+        it.connect(&[0; 3]);
+        it.load(HOT_KEY, 25);
+        assert_eq!(it.counts(), spread);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn gathering_and_spreading_abort_no_watch() {
+    for_seeds("gathering_and_spreading_abort_no_watch", 0..2, |seed| {
+        let mut it = Scenario::new(seed, &[0; 3]);
+        let spread = it.counts();
+        let keys: Vec<_> = (0..30).map(|key| format!("{{k{key}}}absent")).collect();
+        let watcher = it.call(&format!("WATCH {}", keys.join(" ")));
+        it.load(SET, 20);
+        it.assert_gathered(HomeReason::Clients);
+        it.call("CONFIG SET leader-placement spread");
+        it.load(SET, 6);
+        assert_eq!(it.counts(), spread);
+        let commands = ["MULTI", "INCR n", "EXEC"].map(|it| (line(it), Expected::Recorded));
+        it.world.clients[watcher].script.extend(commands);
+        it.world.finish_script(watcher);
+        let executed = Value::Array(Some(vec![Value::Integer(1)]));
+        assert_eq!(it.world.clients[watcher].replies.pop(), Some(executed));
     });
 }
 

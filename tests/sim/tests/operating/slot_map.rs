@@ -1,6 +1,7 @@
 //! What Redis Cluster clients learn while leaders are gathered.
 
 use piccolo_core::shard::ListenerKind;
+use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_sim::client::Expected;
 use piccolo_sim::for_seeds;
@@ -30,9 +31,10 @@ fn first_listed_slot(world: &mut World, id: &Value) -> Option<i64> {
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn cluster_clients_keep_knowing_the_nodes_that_lead_nothing() {
-    for_seeds("cluster_clients_keep_knowing_the_nodes_that_lead_nothing", 0..2, |seed| {
+    for_seeds("cluster_clients_keep_knowing_the_nodes_that_lead_nothing", 0..3, |seed| {
         let world = &mut World::with_replicas(seed, &[1 + seed as u16 % 2; 3], 3);
         world.allow_gathering();
+        world.hosts[2].unknown_features = if seed == 2 { RELEASE_0_6 } else { 0 };
         start_all(world, 3);
         world.settle(60 * SECOND);
         world.gather_leaders(0);
@@ -54,5 +56,44 @@ fn cluster_clients_keep_knowing_the_nodes_that_lead_nothing() {
         world.kill(2);
         world.run(2 * SECOND);
         assert_eq!(first_listed_slot(world, &ids[2]), None);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn cluster_clients_notice_neither_gathering_nor_spreading() {
+    for_seeds("cluster_clients_notice_neither_gathering_nor_spreading", 0..2, |seed| {
+        let world = &mut World::with_replicas(seed, &[1 + seed as u16 % 2; 3], 3);
+        world.allow_gathering();
+        start_all(world, 3);
+        world.settle(60 * SECOND);
+        let client = world.add_scripted_client(0);
+        let send = |world: &mut World, command: &str| {
+            world.clients[client].script.extend(
+                (0..30).map(|key| (line(&command.replace('#', &key.to_string())), Expected::Any)),
+            );
+            world.finish_script(client);
+        };
+        send(world, "SET k# v");
+        // Each call is that of a new client, and none may be redirected.
+        let observe = |world: &mut World| {
+            [0, 1, 2].map(|host| {
+                let keys = call_cluster_port(world, host, "KEYS *");
+                let read = format!("GET {}", keys.words().into_iter().min().expect("a key"));
+                ["CLUSTER SLOTS", "DBSIZE", &read].map(|it| call_cluster_port(world, host, it))
+            })
+        };
+        let (before, spread) = (observe(world), leased_by(world, &[0]));
+        for (placement, seconds, led) in [("auto", 20, Slot::COUNT.into()), ("spread", 40, spread)]
+        {
+            send(world, &format!("CONFIG SET leader-placement {placement}"));
+            let end = world.time.now + seconds * SECOND;
+            while world.time.now < end {
+                (0..3).for_each(|_| send(world, "GET k#"));
+                assert_eq!(observe(world), before);
+                world.run(SECOND / 5);
+            }
+            assert_eq!(leased_by(world, &[0]), led);
+        }
     });
 }

@@ -113,8 +113,8 @@ fn competing_clients_take_few_round_trips_also_while_a_worker_is_blocked() {
     for (setup @ (shards, leader_hosts, client_hosts), limits) in [
         ((1, 1, 1), [5.0, 6.0, 6.0]),
         ((1, 1, 3), [7.0, 7.0, 7.0]),
-        ((2, 1, 3), [7.0, 13.0, 13.0]),
-        ((1, 3, 3), [13.0, 240.0, 240.0]),
+        ((2, 1, 3), [7.0, 7.0, 7.0]),
+        ((1, 3, 3), [13.0, 13.0, 14.0]),
     ] {
         let mut cluster = Cluster::new(shards, leader_hosts, client_hosts);
         let [multi, job] = [ONE_HOT_KEY, JOB].map(|it| cluster.round_trips(it));
@@ -162,12 +162,12 @@ fn producers_take_few_round_trips_with_slow_fsyncs_and_each_job_reaches_one_work
     for (setup @ (shards, client_hosts, workers), limit) in [
         ((1, 1, 0), 5.7),
         ((1, 3, 0), 7.0),
-        ((2, 3, 0), 9.0),
+        ((2, 3, 0), 7.5),
         ((1, 1, 45), 5.4),
         ((1, 3, 15), 7.5),
-        // Each job finds a blocked worker, and one at another node takes a round trip to pop.
-        ((1, 3, 45), 18.0),
-        ((2, 3, 45), 22.0),
+        // Each job finds a blocked worker, and a batch takes a round trip to wake its workers.
+        ((1, 3, 45), 10.0),
+        ((2, 3, 45), 10.0),
     ] {
         let mut cluster = Cluster::new(shards, 1, client_hosts);
         (0..3).for_each(|host| cluster.world.set_fsync_time(host, 2 * ROUND_TRIP));

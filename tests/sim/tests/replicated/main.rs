@@ -13,6 +13,7 @@ mod key_counts;
 mod long_scripts;
 mod older_node;
 mod overload;
+mod passes;
 mod pipelines;
 mod quorum;
 mod refused_data;

@@ -43,7 +43,7 @@ const OPERATIONS: [(&str, u32); 19] = [
     ("WATCH $a | MULTI; INCR $a; EXEC", 2 + 3 + FETCH),
     ("WATCH $a | MULTI; INCR $a; INCR $b; EXEC", 2 + 4 + 2 * FETCH),
     ("EVAL $two_increments 2 $group:x $group:y", 3 + FETCH),
-    ("EVAL $two_increments 2 $a $b", 5 + 2 * FETCH),
+    ("EVAL $two_increments 2 $a $b", 4 + FETCH),
     ("RPUSH {$local}list x | BLPOP {$local}list 0", 2 + 2),
     ("RPUSH {$a}list x | BLPOP {$a}list 0", 3 + 3 + FETCH),
     ("PUBLISH unused$run x", 2),
@@ -57,7 +57,7 @@ const PERMIT_COSTS: [(&str, f64); 7] = [
     ("MULTI; INCR $a; INCR $b; EXEC", 1.0),
     ("MULTI; $increments_in_100_slots; EXEC", 1.0),
     ("WATCH $a | MULTI; INCR $a; INCR $b; EXEC", 1.0),
-    ("EVAL $two_increments 2 $a $b", 2.0),
+    ("EVAL $two_increments 2 $a $b", 1.0),
 ];
 
 /// What a client of host 2 waits with, what a client of host 0 then sends, and the round trips

@@ -28,13 +28,17 @@ fn backups_finish_and_a_recording_continues_while_leaders_gather_and_spread() {
         });
     };
     thread::scope(|scope| {
-        // Writers that shared a count would keep it alive for each other, and never stop.
-        let counts: [Arc<AtomicU64>; 8] = Default::default();
-        // They conflict, which gathers leaders even on a busy machine.
-        for count in &counts {
-            let (client, count) = (home.connect(), Arc::downgrade(count));
-            scope.spawn(move || transfer(client, 0, &count));
-        }
+        // Leaders gather only while the nodes have CPU time to spare, so the load is light.
+        let mut reader = home.connect();
+        until(HANG_TIMEOUT, "the node claims the slots", || {
+            for _ in 0..20 {
+                reader.call(&["GET", "absent"]);
+            }
+            home.admin.has_home()?.then_some(()).ok_or("there is no home node".to_owned())
+        });
+        let count = Arc::new(AtomicU64::new(0));
+        let (writer, weak_count) = (home.connect(), Arc::downgrade(&count));
+        scope.spawn(move || transfer(writer, 0, &weak_count));
         await_leaders("leaders start to gather", |led| 2 * led > Slot::COUNT.into());
         run_ok(&mut backup(&source.folder.join("gathering"), other.client));
         await_leaders("leaders have gathered", |led| led == u64::from(Slot::COUNT));
@@ -43,6 +47,12 @@ fn backups_finish_and_a_recording_continues_while_leaders_gather_and_spread() {
             let output = run_ok(Command::new(piccolo()).args(words).arg(admin));
             assert!(output.contains(&format!("gathered on {}, because", home.name)), "{output}");
         }
+        let ring = other.admin.json("/v1/cluster/ring").unwrap();
+        assert!(
+            ring["ring_leaders"].as_array().unwrap().iter().any(|it| it["leader"] == *other.name)
+        );
+        let events = other.admin.json("/v1/cluster/events").unwrap().to_string();
+        assert!(events.contains("leaders gathered on"), "{events}");
         call(&mut client, "CONFIG SET leader-placement spread");
         await_leaders("leaders start to spread", |led| led < Slot::COUNT.into());
         run_ok(&mut backup(&source.folder.join("spreading"), other.client));

@@ -6,14 +6,13 @@ pub(crate) mod select;
 
 use std::ops::ControlFlow;
 
-use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::databases::{self, CROSS_SLOT_ERROR, SCRIPT_FEATURES};
 use piccolo_command::number::OTHER;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Merge, Pipelining, Place, Sweep};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{EMPTY_SLOTS, SUPPORTED};
+use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 
@@ -25,12 +24,12 @@ use super::monitors::Shown;
 use super::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::keyspace::cross_slot::cross_slot_task;
+use crate::shard::features::keyspace::cross_slot::pop_task;
 use crate::shard::features::keyspace::slot_query::list_keys;
 use crate::shard::features::keyspace::sweep;
 use crate::shard::features::keyspace::sweep::dispatch::{sweep_settings, swept_slots};
+use crate::shard::features::transactions::command_plan::{CommandPlan, TaskPlan, plan_command};
 use crate::shard::features::transactions::dispatch as transactions;
-use crate::shard::features::transactions::dispatch::command_needs_coordinator;
 use crate::shard::features::transactions::queue::{QueuedCommand, Transaction};
 use crate::shard::features::users::checks::{Obstacle, check_command, restricted_command};
 use crate::shard::mesh::error::ClusterError;
@@ -40,7 +39,7 @@ use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 use crate::stats::calls::CallResult;
-use moved::{command_routing_error, is_split_by_locator};
+use moved::command_routing_error;
 
 /// A command that cannot take the fast path.
 #[derive(Clone, Copy)]
@@ -391,25 +390,22 @@ impl Clients {
         if let Some(text) = command_routing_error(slots, context, listener_kind, command, args) {
             return connections.refuse(connection_id, &text);
         }
-        if command_needs_coordinator(context, (command, args), database, slot.is_some())
-            && transactions::are_available(context, listener_kind)
-            || is_split_by_locator(listener_kind, call)
-        {
-            return transactions::begin(&mut self.io(slots, env), call);
-        }
-        match (command.place, slot) {
+        match plan_command(context, (command, args), (database, slot), listener_kind) {
+            CommandPlan::Coordinator => transactions::begin(&mut self.io(slots, env), call),
             // Fetch the keys in pages: the slot may be large.
-            (Place::Sweep(Sweep::Keys), Some(slot)) => {
+            CommandPlan::InSlot(slot) if matches!(command.place, Place::Sweep(Sweep::Keys)) => {
                 let task = || list_keys(slot, database, args.get(1).to_vec(), usize::MAX);
                 let is_begun = begin_task(connections, &mut env.context, connection_id, task);
                 DispatchResult::accepted_if(is_begun)
             }
-            (_, Some(slot)) => {
+            CommandPlan::InSlot(slot) => {
                 let request =
                     SlotRequest::command(slot, database, command.is_write(), resp_bytes.into());
                 DispatchResult::accepted_if(self.io(slots, env).forward_command(call, request))
             }
-            (_, None) => self.begin_multi_slot_task(slots, env, call, listener_kind, database),
+            CommandPlan::Task(plan) => {
+                self.begin_multi_slot_task(slots, env, (call, plan), listener_kind, database)
+            }
         }
     }
 
@@ -418,31 +414,36 @@ impl Clients {
         &mut self,
         slots: &Slots,
         env: &mut ShardEnv,
-        call: &Invocation<'_>,
+        (call, plan): (&Invocation<'_>, TaskPlan),
         listener_kind: ListenerKind,
         database: Database,
     ) -> DispatchResult {
         let Invocation { connection_id, command, ref args, .. } = *call;
         let (connections, context) = (&mut self.connections, &mut env.context);
-        let is_begun = match command.place {
-            Place::Sweep(sweep) => sweep_settings(context).kind(sweep, args).map(|kind| {
+        let is_begun = match plan {
+            TaskPlan::Sweep(sweep) => sweep_settings(context).kind(sweep, args).map(|kind| {
                 let swept = swept_slots(slots, context, listener_kind, &kind);
                 let sweep = sweep::Sweep::new(kind, &context.locator, database, swept)
-                    .counted_in(&context.running_flushes)
-                    .skipping_empty_slots(context.members.supports(EMPTY_SLOTS));
+                    .counted_in(&context.running_flushes);
                 begin_task(connections, context, connection_id, || sweep.into_task())
             }),
-            Place::Split(_, merge) => {
+            TaskPlan::Split(merge) => {
                 match slots.predicted_leader_refusal(context, command, None, args) {
                     Some(text) => Err(text),
                     None => return DispatchResult::Split(merge),
                 }
             }
-            _ => CrossSlotStrategy::of(command).ok_or(CROSS_SLOT_ERROR).map(|how| {
+            TaskPlan::Gather => {
                 let locator = context.locator.clone();
-                let cross_slot = || cross_slot_task(command, how, locator, database, args);
-                begin_task(connections, context, connection_id, cross_slot)
-            }),
+                let task = || transactions::gather_task(command, locator, database, args);
+                Ok(begin_task(connections, context, connection_id, task))
+            }
+            TaskPlan::KeyByKey => {
+                let locator = context.locator.clone();
+                let task = || pop_task(command, locator, database, args);
+                Ok(begin_task(connections, context, connection_id, task))
+            }
+            TaskPlan::Refuse => Err(CROSS_SLOT_ERROR),
         };
         match is_begun {
             Ok(is_begun) => DispatchResult::accepted_if(is_begun),

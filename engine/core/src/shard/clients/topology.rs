@@ -1,14 +1,11 @@
 //! The slot ranges that each node leads, as reported to clients.
 
-use std::collections::BTreeMap;
-
-use piccolo_gossip::State;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::kv;
 
+use crate::leadership::listing::SlotListing;
 use crate::shard::context::Context;
 use crate::shard::context::members::{Members, NodeView};
-use crate::shard::env::ShardEnv;
 use crate::shard::replicas::routes::Routes;
 
 /// Consecutive slots that one node leads.
@@ -20,50 +17,30 @@ pub(crate) struct LeaderSlotRange {
     pub(crate) leader_index: usize,
 }
 
-/// Slots that are listed under a node that forwards their commands to the leader.
-pub(crate) type ProxiedSlots = BTreeMap<Slot, NodeId>;
-
-/// One slot of the home node for each other healthy node.
-///
-/// Many Redis Cluster clients forget a node that has no slot. They would know no other address if
-/// the home node failed, and their SCAN or FLUSHALL would skip nodes once the leaders had spread.
-pub(crate) fn proxied_slots(env: &ShardEnv, routes: &Routes) -> ProxiedSlots {
-    let leadership = &env.context.conditions.leadership;
-    let is_healthy = |&&NodeView { id, state, .. }: &&NodeView| {
-        state == State::Alive
-            && !leadership.faults.contains_key(&id)
-            && !env.peers.liveness.is_silent(id)
-    };
-    let nodes = env.context.members.nodes.iter().filter(is_healthy);
-    nodes
-        .map(|node| (slot_proxied_by(node.id), node.id))
-        .filter(|(slot, _)| leadership.home == Some(routes.get(*slot).leader))
-        .collect()
+/// The node under which the cluster port lists a slot of `leader`.
+pub(crate) fn listed_node(context: &Context, slot: Slot, leader: NodeId) -> NodeId {
+    context.conditions.slot_listing.as_ref().map_or(leader, |it| it.node_of(slot, leader))
 }
 
-/// Whether some node may list a slot of `leader` under this one. The nodes learn at different times
-/// that the home node has changed, so this includes a recent one.
-pub(crate) fn is_proxied_here(context: &Context, slot: Slot, leader: NodeId) -> bool {
-    slot == slot_proxied_by(context.me)
-        && context.conditions.leadership.affected_nodes.contains(&leader)
-}
-
-/// It stays the same when members change, and when a node restarts on its data directory.
-fn slot_proxied_by(node: NodeId) -> Slot {
-    Slot::of_hash(node.0 as u16)
+/// The node whose cluster port includes a slot of `leader` in KEYS, FLUSHALL and the like. All
+/// nodes must agree on it, and release 0.5.0 includes the slots that it leads.
+pub(crate) fn sweeping_node(context: &Context, slot: Slot, leader: NodeId) -> NodeId {
+    let listing = context.conditions.slot_listing.as_ref().filter(|it| it.ring.is_some());
+    listing.map_or(leader, |it| it.node_of(slot, leader))
 }
 
 /// The ranges of all leaders, in slot order. Slots whose leader is unknown or not a member are
-/// omitted.
+/// omitted. With a `listing`, the listed nodes count as the leaders.
 pub(crate) fn leader_slot_ranges(
     members: &Members,
     routes: &Routes,
-    proxied: &ProxiedSlots,
+    listing: Option<&SlotListing>,
 ) -> Vec<LeaderSlotRange> {
     let mut ranges: Vec<LeaderSlotRange> = Vec::new();
     let mut known: Option<(NodeId, Option<usize>)> = None;
     for slot in Slot::all() {
-        let leader = proxied.get(&slot).copied().unwrap_or_else(|| routes.get(slot).leader);
+        let leader = routes.get(slot).leader;
+        let leader = listing.map_or(leader, |it| it.node_of(slot, leader));
         let node = match known {
             Some((id, node)) if id == leader => node,
             _ => members.nodes.iter().position(|node| node.id == leader),
@@ -102,7 +79,7 @@ pub(super) fn native_topology(members: &Members, routes: &Routes) -> kv::Topolog
         last: range.last_slot,
         node: range.leader_index as u16,
     };
-    let ranges = leader_slot_ranges(members, routes, &ProxiedSlots::new());
+    let ranges = leader_slot_ranges(members, routes, None);
     kv::Topology {
         nodes: members.nodes.iter().map(node).collect(),
         leaders: ranges.into_iter().map(range).collect(),

@@ -38,10 +38,6 @@ pub(crate) struct MemoryLimit {
     /// The size limit for one value. With eviction a value must fit on every node, or all other
     /// entries would be evicted for it in vain.
     pub(crate) value_bytes_max: usize,
-    /// `value_bytes_max`, and the free memory at the last measurement.
-    pub(crate) size_limits: Cell<SizeLimits>,
-    /// Bytes in the node at the last measurement.
-    measured_bytes: Cell<usize>,
     /// Bytes in the other shards at the last measurement.
     sibling_bytes: Cell<usize>,
     /// The size of this shard at which it measures again.
@@ -65,12 +61,6 @@ impl MemoryLimit {
         let fitting =
             if self.policy.evicts() { self.smallest_node_limit_bytes } else { usize::MAX };
         self.value_bytes_max = limits.bulk_bytes_max.min(fitting);
-        self.update_size_limits();
-    }
-
-    fn update_size_limits(&self) {
-        let free_bytes = self.smallest_node_limit_bytes.saturating_sub(self.measured_bytes.get());
-        self.size_limits.set(SizeLimits::new(self.value_bytes_max, free_bytes));
     }
 }
 
@@ -118,8 +108,9 @@ impl Context {
         let all = self.shard_states().map(|it| it.memory.bytes.get() as usize).sum::<usize>();
         let siblings = all - own;
         self.memory.sibling_bytes.set(siblings);
-        self.memory.measured_bytes.set(all);
-        self.memory.update_size_limits();
+        let free_bytes = self.memory.smallest_node_limit_bytes.saturating_sub(all);
+        let limits = SizeLimits::new(self.memory.value_bytes_max, free_bytes);
+        self.command_settings.size_limits.set(limits);
         self.memory
             .remeasure_at_shard_bytes
             .set(limit.saturating_sub(siblings).min(own + self.measure_interval_bytes()));

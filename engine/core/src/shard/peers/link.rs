@@ -18,6 +18,7 @@ use crate::shard::protocol::slot_request::is_error;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::Outbox;
+use crate::simulation::NoOffers;
 
 /// Capacity that an empty buffer keeps while links are few, and carry much in each turn.
 const LINK_BUFFER_BYTES_KEPT: usize = 256 << 10;
@@ -244,7 +245,7 @@ impl InboundLink {
     /// If too much is queued already, the peer gets an error instead of the reply.
     pub(super) fn reply(&mut self, unsent: usize, id: u64, reply: &[u8]) {
         let queued = unsent + self.batch.bytes();
-        let long = reply.len() >= OFFERED_BYTES_MIN
+        let long = reply.len() >= OFFERED_BYTES_MIN && !NoOffers::is_enabled()
             || queued > CONGESTED_LINK_QUEUED_BYTES
                 && reply.len() >= CONGESTED_LINK_OFFER_BYTES_MIN;
         // A fetched reply counts as the command's own, so a refusal must not be offered.

@@ -2,7 +2,7 @@
 //! decodes it, and all other code decides by the [`Cause`].
 
 use piccolo_command::run::{any_command, execabort_error, execabort_reason};
-use piccolo_command::{Place, ReplyErrorKind};
+use piccolo_command::{Place, ReplyErrorKind, SizeError};
 use piccolo_schema::link::{ReplySource, RequestKind};
 
 use super::answer::MALFORMED_REQUEST;
@@ -44,6 +44,8 @@ pub(crate) enum Reason {
     Malformed,
     /// The request does not fit into a frame.
     TooLong,
+    /// The sources or the result of a command are too large to gather. No link carries this reason.
+    NeedsPages,
     /// A watched key of the transaction has changed, or its script was aborted.
     Discarded,
 }
@@ -104,6 +106,12 @@ impl Failure {
         let cause =
             if is_error(reply) { Cause::decode(reply) } else { Cause::Refused(Reason::Discarded) };
         Self { cause, reply: reply.to_vec() }
+    }
+
+    /// Whether a slot's result is too large to send to another slot. The released protocol has only
+    /// the command's error for that.
+    pub(crate) fn is_transfer_too_large(&self) -> bool {
+        SizeError::of(&self.reply) == Some(SizeError::Transfer)
     }
 
     /// This failure as the reply to an EXEC that has changed nothing.

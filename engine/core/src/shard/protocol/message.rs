@@ -3,6 +3,7 @@
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::ShardMessage;
+use piccolo_schema::shard_message::batch_step::BatchStep;
 
 use super::failure::{Cause, Failure, ReplyResult};
 use super::{Kind, SlotRequest, internal};
@@ -19,6 +20,7 @@ pub(super) fn kind_of(body: &[u8]) -> Kind {
     match ShardMessage::decode(body) {
         Some(ShardMessage::CommitStep(..)) => Kind::CommitStep,
         Some(ShardMessage::CancelRequest(_)) => Kind::Cancellation,
+        None if BatchStep::is_in(body) => Kind::Step,
         _ => Kind::Message,
     }
 }

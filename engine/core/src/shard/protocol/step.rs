@@ -2,24 +2,27 @@
 //! their answers. `docs/internals/two-phase-commit.md` explains the protocol.
 //!
 //! A step is one internal command, `TXN.STEP` or `TXN.WRITE`. The commands that it runs follow it
-//! in the same request.
+//! in the same request. The steps that release 0.6.0 has added are Cap'n Proto types.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use piccolo_command::footprint::Footprint;
 use piccolo_resp::reply::bulk_bytes;
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{
-    ORDERED_MESSAGES, TRANSACTION_BATCHES, TRANSACTION_TIME, TRANSACTIONS,
+    ORDERED_MESSAGES, RELEASE_0_6, TRANSACTION_BATCHES, TRANSACTION_TIME, TRANSACTIONS,
 };
 use piccolo_schema::ids::{Era, NodeId, Slot, Term};
 use piccolo_schema::link::RequestKind;
+use piccolo_schema::shard_message::batch_step::{BatchStep, Call, Replace, SubmitInSequence};
 use piccolo_schema::time::UnixMillis;
 use smallvec::{SmallVec, smallvec};
 
 use super::failure::{Failure, ReplyResult};
 use super::fields::Leadership;
+use super::internal;
 use super::slot_request::SlotRequest;
 
 /// Identifies one attempt of a transaction in the whole cluster, for all time.
@@ -71,22 +74,45 @@ pub(crate) struct Commands<'a> {
     pub(crate) condition: Condition,
 }
 
+impl<'a> Commands<'a> {
+    pub(crate) fn of_call(&Call { body, options, .. }: &Call<'a>) -> Self {
+        let format = ReplyFormat { resp3: options.resp3, is_for_script: options.is_for_script };
+        Self { kind: client_kind(options.is_unit), format, body, condition: Condition::Always }
+    }
+
+    pub(crate) fn footprint(&self) -> Footprint<'a> {
+        Footprint::of(self.kind, self.body)
+    }
+}
+
+fn client_kind(is_unit: bool) -> RequestKind {
+    if is_unit { RequestKind::Unit } else { RequestKind::Command }
+}
+
 /// When a leader executes [`Commands`]. Otherwise it answers `Skipped`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Condition {
     Always,
     /// For a `Run`: no client is blocked on keys of only this slot.
     NoBlockedClient,
-    /// For a `Try`: this leader has executed all earlier steps of the sequence.
+    /// For a `Try` or `Submit`: this leader has executed all earlier steps of the sequence.
     InSequence(SequencePosition),
 }
 
-/// The place of a `Try` among several that are sent at once, and must take effect in order.
+/// The place of a step among several that are sent at once, and must take effect in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SequencePosition {
     pub(crate) id: AttemptId,
     pub(crate) index: u32,
     pub(crate) count: u32,
+}
+
+impl SequencePosition {
+    fn encode_submission(self, &Commands { kind, format, body, .. }: &Commands<'_>) -> Vec<u8> {
+        let Self { id: AttemptId(sequence), index, count } = self;
+        let (is_unit, resp3) = (kind == RequestKind::Unit, format.resp3);
+        SubmitInSequence { sequence, index, count, body, is_unit, resp3 }.encode()
+    }
 }
 
 /// How a reply is encoded: in which RESP version, and whether for a script or a client.
@@ -167,7 +193,7 @@ impl TimeReport {
 
 /// A request from a coordinator to a slot's leader.
 ///
-/// An attempt numbers its `Run` and `Lock` steps in each slot. A step that ends the attempt says
+/// An attempt numbers the steps that take locks in each slot. A step that ends the attempt says
 /// how many there were, so that the slot notices if it has lost any.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step<'a> {
@@ -178,6 +204,9 @@ pub(crate) enum Step<'a> {
     Submit(Commands<'a>),
     /// Executes commands without changing the slot. Never waits for a lock.
     Run(Run<'a>),
+    /// Rolls back the last calls, and executes others as a `Run` would. The answer is a `Replaced`,
+    /// or `Lost`.
+    Replace(Replace<'a>),
     /// Waits until the whole slot can be locked. Always has the number 0.
     Lock(AttemptId),
     /// Keeps the locks from timing out.
@@ -324,7 +353,7 @@ fn leadership_of(numbers: &[u32]) -> Option<Leadership> {
 }
 
 impl<'a> Step<'a> {
-    /// Whether an internal request is a step.
+    /// Whether an internal request is a step in RESP.
     #[inline]
     pub(crate) fn is_step(body: &[u8]) -> bool {
         REQUEST_PREFIXES.iter().any(|prefix| body.starts_with(prefix))
@@ -335,7 +364,27 @@ impl<'a> Step<'a> {
     pub(crate) fn takes_locks(&self) -> bool {
         match self {
             Self::Run(run) => run.mode != RunMode::Unlocked,
-            step => matches!(step, Self::Lock(_)),
+            step => matches!(step, Self::Lock(_) | Self::Replace(_)),
+        }
+    }
+
+    /// The keys that it uses or locks, unless it only concerns those that are locked already.
+    pub(crate) fn footprint(&self) -> Option<Footprint<'a>> {
+        match self {
+            Self::Try(commands) | Self::Run(Run { commands, .. }) => Some(commands.footprint()),
+            Self::Replace(replace) => {
+                let add = |mut all: Vec<_>, call| {
+                    let Footprint::Keys(keys) = Commands::of_call(call).footprint() else {
+                        return None;
+                    };
+                    all.extend(keys);
+                    Some(all)
+                };
+                let keys = replace.calls.iter().try_fold(Vec::new(), add);
+                Some(keys.map_or(Footprint::WholeSlot, Footprint::Keys))
+            }
+            Self::Lock(_) => Some(Footprint::WholeSlot),
+            _ => None,
         }
     }
 
@@ -347,6 +396,8 @@ impl<'a> Step<'a> {
             {
                 TRANSACTION_BATCHES
             }
+            Self::Replace(_)
+            | Self::Submit(Commands { condition: Condition::InSequence(_), .. }) => RELEASE_0_6,
             Self::Submit(_) => TRANSACTION_BATCHES,
             Self::Run(Run { time: Some(_), .. }) => TRANSACTION_TIME,
             Self::RenewUntilPublished(_) | Self::Publish { .. } | Self::Release(_) => {
@@ -380,6 +431,10 @@ impl<'a> Step<'a> {
             [kind as u32, format.resp3.into(), format.is_for_script.into()]
         };
         let (name, id, numbers): (&[u8], _, Numbers) = match self {
+            Self::Replace(it) => return internal::request(slot, database, false, it.encode()),
+            Self::Submit(commands @ Commands { condition: Condition::InSequence(at), .. }) => {
+                return internal::request(slot, database, true, at.encode_submission(commands));
+            }
             Self::Try(commands @ Commands { condition: Condition::InSequence(at), .. }) => {
                 (b"try", &at.id, of(commands).into_iter().chain([at.index, at.count]).collect())
             }
@@ -442,9 +497,11 @@ impl<'a> Step<'a> {
         SlotRequest { task_part_id: 0, slot, database, kind, is_write, body }
     }
 
-    /// Decodes a request that [is a step](Self::is_step); `None` if it is malformed.
+    /// `None` if the request is malformed, or no step.
     pub(crate) fn decode(body: &'a [u8]) -> Option<Self> {
-        let mut rest = REQUEST_PREFIXES.iter().find_map(|prefix| body.strip_prefix(*prefix))?;
+        let Some(mut rest) = REQUEST_PREFIXES.iter().find_map(|it| body.strip_prefix(*it)) else {
+            return BatchStep::decode(body).map(Self::from);
+        };
         let mut next_word = || value::bulk(rest.split_off(..value::skip(rest).ok()??)?);
         let (name, id, numbers) = (next_word()?, next_word()?, next_word()?);
         let id = AttemptId(id.try_into().ok()?);
@@ -503,6 +560,30 @@ impl<'a> Step<'a> {
             (b"forget", []) => Self::Forget(id),
             _ => return None,
         })
+    }
+}
+
+impl<'a> From<BatchStep<'a>> for Step<'a> {
+    fn from(step: BatchStep<'a>) -> Self {
+        match step {
+            BatchStep::Replace(replace) => Self::Replace(replace),
+            BatchStep::Submit(SubmitInSequence {
+                sequence,
+                index,
+                count,
+                body,
+                is_unit,
+                resp3,
+            }) => {
+                let position = SequencePosition { id: AttemptId(sequence), index, count };
+                Self::Submit(Commands {
+                    kind: client_kind(is_unit),
+                    format: ReplyFormat { resp3, is_for_script: false },
+                    body,
+                    condition: Condition::InSequence(position),
+                })
+            }
+        }
     }
 }
 

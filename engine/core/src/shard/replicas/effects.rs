@@ -257,7 +257,8 @@ impl<O: Observer> Replicas<O> {
             {
                 return;
             }
-            Body::Stand(_) => {
+            Body::Stand(last) => {
+                self.send_watch_records(env, slot, to, last);
                 if self.damaged.contains(slot) {
                     self.pause_campaigns(slot, env.context.now.moment);
                 }

@@ -6,12 +6,10 @@ use piccolo_command::Command;
 use piccolo_command::run::run_fast_path;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::Now;
 use piccolo_store::Tables;
-use piccolo_store::keyspace::Keyspace;
 
 use super::Replicas;
 use super::local_slot::LocalSlot;
@@ -56,8 +54,8 @@ impl<O: Observer> Replicas<O> {
         let LocalSlot { table, group: Some(group), .. } = local_slot else { return false };
         let version = group.next_version();
         let full = context.may_be_full() && call.command.needs_memory() && context.is_full();
-        let Context { hasher, locator, memory, counters, members, settings, .. } = context;
-        let lacking = members.lacking(SUPPORTED);
+        let Context { hasher, command_settings, counters, members, .. } = context;
+        let lacking = command_settings.lacking_features;
         if full || lacking != 0 && members.lacking_for(call.command, &call.args) != 0 {
             // Only the slow path can evict or refuse the command.
             return false;
@@ -70,12 +68,8 @@ impl<O: Observer> Replicas<O> {
             call.slot,
             #[inline(always)]
             |table| {
-                let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
-                    .with_locator(locator)
-                    .with_size_limits(memory.size_limits.get())
-                    .with_bloom_defaults(&settings.bloom_defaults)
-                    .with_policy(memory.policy)
-                    .with_lacking_features(lacking)
+                let mut keyspace = command_settings
+                    .open(table, *hasher, now.wall, version, changes)
                     .with_lender(call.shared_command_buffers)
                     .with_hot_keys(&counters.key_sampler.hot_keys)
                     .with_lookups((!writes).then_some(&mut counters.key_hits_and_misses));

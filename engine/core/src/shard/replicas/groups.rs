@@ -174,6 +174,7 @@ impl<O: Observer> Replicas<O> {
     /// requests, has messages to retransmit, or lacks a leader.
     pub(super) fn update_replica_state(&mut self, env: &mut ShardEnv, slot_index: usize) {
         let slot = self.slot_at(slot_index);
+        self.recheck_before_sweep(slot);
         self.routes.set_handled_here(slot, self.accepts_requests(env, slot_index));
         let group = self.local_slots[slot_index].group.as_ref();
         self.unreplicated.set(slot, group.is_some_and(|group| group.is_alone()));

@@ -33,6 +33,9 @@ pub(crate) trait SlotLocks: Any + Debug + Send {
     /// Whether keys are locked, so that none may expire or be evicted.
     fn has_locked_keys(&self) -> bool;
 
+    /// Whether the tables may lack writes of a transaction that has committed.
+    fn has_intents(&self) -> bool;
+
     /// Whether they hold no state, and can be freed.
     fn is_empty(&self) -> bool;
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_5, RENAMES, SUPPORTED};
+use piccolo_schema::features::{RELEASE_0_5, RENAMES};
 use piccolo_schema::ids::{NodeId, Version};
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Records, SlotMessage};
@@ -39,18 +39,13 @@ impl<O: Observer> Replicas<O> {
         let LocalSlot { table, group: Some(group), .. } = &mut self.local_slots[slot_index] else {
             return None;
         };
-        let Context { hasher, locator, now, memory, counters, members, settings, .. } =
-            &mut env.context;
+        let Context { hasher, command_settings, now, counters, .. } = &mut env.context;
         let (version, alone) = (group.next_version(), group.is_alone());
         let changes = (!alone || self.feed.has_consumers()).then_some(&mut self.scratch.changes);
         let dirty =
             table.modify_and_update_totals(&mut counters.entry_and_byte_totals, slot, |table| {
-                let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
-                    .with_locator(locator)
-                    .with_size_limits(memory.size_limits.get())
-                    .with_bloom_defaults(&settings.bloom_defaults)
-                    .with_policy(memory.policy)
-                    .with_lacking_features(members.lacking(SUPPORTED))
+                let mut keyspace = command_settings
+                    .open(table, *hasher, now.wall, version, changes)
                     .with_lender(&env.shared_command_buffers)
                     .with_hot_keys(&counters.key_sampler.hot_keys)
                     .with_lookups(Some(&mut counters.key_hits_and_misses));

@@ -3,6 +3,8 @@
 
 mod table;
 
+use std::collections::BTreeMap;
+
 use piccolo_ring::group::{Group, Lane};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::ORDINARY_BYTES_MAX;
@@ -31,6 +33,8 @@ pub(crate) struct Routes {
     /// For each range of slots, the XOR of the hashes of its routes. Nodes compare them.
     digests: [u64; ROUTE_RANGES],
     change_count: u64,
+    /// `None` until the first sweep.
+    slots_by_leader: Option<BTreeMap<NodeId, SlotSet>>,
     /// Slots whose requests this shard executes or holds, regardless of their routes.
     slots_served_or_held_here: SlotSet,
     /// How often a slot has entered or left `slots_served_or_held_here`.
@@ -44,6 +48,7 @@ impl Default for Routes {
             table: RouteTable::default(),
             digests: [0; ROUTE_RANGES],
             change_count: 0,
+            slots_by_leader: None,
             slots_served_or_held_here: SlotSet::default(),
             handled_here_change_count: 0,
         }
@@ -71,7 +76,26 @@ impl Routes {
         *digest ^= route_hash(&known) ^ route_hash(route);
         self.table.set(*route);
         self.change_count += 1;
+        if let Some(by_leader) = &mut self.slots_by_leader {
+            let of_former = by_leader.entry(known.leader).or_default();
+            of_former.remove(route.slot);
+            if of_former.is_empty() {
+                by_leader.remove(&known.leader);
+            }
+            by_leader.entry(route.leader).or_default().insert(route.slot);
+        }
         true
+    }
+
+    /// The slots of each known leader. The others are under [`NodeId::NONE`].
+    pub(crate) fn slots_by_leader(&mut self) -> &BTreeMap<NodeId, SlotSet> {
+        self.slots_by_leader.get_or_insert_with(|| {
+            let mut by_leader = BTreeMap::<_, SlotSet>::new();
+            for slot in Slot::all() {
+                by_leader.entry(self.table.get(slot).leader).or_default().insert(slot);
+            }
+            by_leader
+        })
     }
 
     /// The number of changes so far. Equal counts mean equal routes.

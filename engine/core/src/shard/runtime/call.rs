@@ -18,7 +18,7 @@ use crate::shard::protocol::failure::{Cause, ReplyResult};
 
 /// The most requests that [`slots`] has in flight, so that the slots' other clients are served in
 /// between.
-const REQUESTS_IN_FLIGHT_MAX: usize = 2048;
+pub(crate) const REQUESTS_IN_FLIGHT_MAX: usize = 2048;
 
 /// Sends a request to the leader of its slot, and returns the answer.
 pub(crate) async fn slot(request: SlotRequest<'static>) -> ReplyResult {
@@ -76,6 +76,10 @@ pub(crate) fn set_deadline(deadline: Option<Moment>) {
     with_mailbox(|mailbox| mailbox.progress.deadline = deadline);
 }
 
+pub(crate) fn deadline() -> Option<Moment> {
+    with_mailbox(|mailbox| mailbox.progress.deadline)
+}
+
 /// Whether a deadline of the task has passed, even with its extension.
 pub(crate) fn has_passed(deadline: Moment) -> bool {
     task::now().moment >= extended(deadline)
@@ -106,10 +110,18 @@ pub(crate) async fn shards(
     shards: &[ShardAddress],
     body: &[u8],
     deadline: Moment,
-    mut on_answer: impl FnMut(ShardAddress, ReplyResult),
+    on_answer: impl FnMut(ShardAddress, ReplyResult),
 ) {
     let send = |to: &ShardAddress| (send_direct(0, Target::Once(*to), body), *to);
-    let mut open: BTreeMap<_, _> = shards.iter().map(send).collect();
+    answers_of_shards(shards.iter().map(send).collect(), deadline, on_answer).await;
+}
+
+/// As [`shards`], for the requests with these ids, which have been sent.
+pub(crate) async fn answers_of_shards(
+    mut open: BTreeMap<u64, ShardAddress>,
+    deadline: Moment,
+    mut on_answer: impl FnMut(ShardAddress, ReplyResult),
+) {
     while !open.is_empty() {
         // Only a shard that uses messaging reports the requests to a silent node as lost.
         wait::until_woken(wait::retry_time(task::now().moment)).await;

@@ -22,7 +22,7 @@ use super::task_runner::with_shard;
 use super::{call, task, wait};
 
 /// The tag of the direct requests, which is none of the task's own.
-const TAG: u64 = u64::MAX;
+pub(crate) const TAG: u64 = u64::MAX;
 
 /// The slots of one shard.
 #[derive(Debug)]
@@ -69,8 +69,7 @@ impl ShardQuery {
             let standing = request.filter(|_| stands);
             parts.push(Part { node: to.node, request, standing, answers: own.unwrap_or_default() });
         }
-        let timeout = SHARD_QUERY_TIMEOUT.min(with_shard(|shard| shard.slots.leader_wait / 4));
-        Self { parts, places, sent_at: task::now().moment, timeout }
+        Self { parts, places, sent_at: task::now().moment, timeout: timeout() }
     }
 
     /// Waits until every slot is answered or declined.
@@ -164,6 +163,21 @@ impl Part {
     }
 }
 
+/// How long a task waits for a shard before it asks the slots.
+pub(crate) fn timeout() -> Duration {
+    SHARD_QUERY_TIMEOUT.min(with_shard(|shard| shard.slots.leader_wait / 4))
+}
+
+/// How many shards of a node can be asked: all, or none.
+pub(crate) fn shard_count(io: &ShardIo<'_>, node: NodeId) -> u16 {
+    let context = &io.env.context;
+    match node {
+        _ if node == context.me => context.shards,
+        _ if !context.members.supports(RELEASE_0_5) || !io.can_reach(node) => 0,
+        _ => context.members.node(node).map_or(1, |it| it.shards),
+    }
+}
+
 /// Sends a query and returns its id, unless it is so long that it would stall its link.
 pub(crate) fn send(tag: u64, target: Target, query: SlotQuery) -> Option<u64> {
     (query.command.len() <= FRAME_BYTES_TARGET)
@@ -173,16 +187,11 @@ pub(crate) fn send(tag: u64, target: Target, query: SlotQuery) -> Option<u64> {
 /// The positions of `slots` for each shard that is believed to lead them, and can be asked.
 pub(crate) fn group_by_shard(io: &ShardIo<'_>, slots: &[Slot]) -> Vec<(ShardAddress, Vec<usize>)> {
     let context = &io.env.context;
-    let shard_count = |node| match node {
-        _ if node == context.me => context.shards,
-        _ if !context.members.supports(RELEASE_0_5) || !io.can_reach(node) => 0,
-        _ => context.members.node(node).map_or(1, |it| it.shards),
-    };
     let mut nodes = BTreeMap::<NodeId, Vec<Vec<usize>>>::new();
     for (position, slot) in slots.iter().enumerate() {
         let node = leader_of(io.slots, context, *slot);
         let shards =
-            nodes.entry(node).or_insert_with(|| vec![Vec::new(); shard_count(node).into()]);
+            nodes.entry(node).or_insert_with(|| vec![Vec::new(); shard_count(io, node).into()]);
         if let Some(shard) = slot.number().checked_rem(shards.len() as u16) {
             let (shard_count, positions) = (shards.len(), &mut shards[usize::from(shard)]);
             if positions.is_empty() {

@@ -11,9 +11,10 @@ use piccolo_schema::key_slot::slot_of;
 use super::client::wrong_arguments;
 use super::dispatch::ServerCommandCall;
 use super::info::field;
+use crate::leadership::listing::SlotListing;
 use crate::shard::clients::session::{ListenerKind, Session};
 use crate::shard::clients::topology::{
-    LeaderSlotRange, ProxiedSlots, is_proxied_here, leader_slot_ranges, proxied_slots,
+    LeaderSlotRange, leader_slot_ranges, listed_node, sweeping_node,
 };
 use crate::shard::context::Context;
 use crate::shard::context::members::NodeView;
@@ -22,9 +23,9 @@ use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::mesh::slot_stats::SlotStatsQuery;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::write_reply;
-use crate::shard::replicas::routes::Destination;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
 use crate::shard::runtime::call;
+use crate::shard::runtime::forwarding::direct::leader_of;
 use crate::shard::runtime::task::{OnDisconnect, Task};
 
 pub(super) const CLUSTER_DISABLED_ERROR: &str = "ERR This instance has cluster support disabled";
@@ -44,8 +45,8 @@ enum TopologyReplyKind {
 /// kept until a route or a member changes.
 #[derive(Debug, Default)]
 pub(super) struct TopologyCache {
-    /// The number of route changes, and the proxied slots, when `encoded_replies` were encoded.
-    encoded_for: (u64, ProxiedSlots),
+    /// The number of route changes, and the listing, when `encoded_replies` were encoded.
+    encoded_for: (u64, Option<SlotListing>),
     /// By subcommand, and by whether the reply is in RESP3.
     encoded_replies: BTreeMap<(TopologyReplyKind, bool), Box<[u8]>>,
 }
@@ -89,12 +90,12 @@ impl ServerCommandCall<'_> {
         Ok(self.begin_task(|| list_keys(slot, database, b"*".into(), count_max)))
     }
 
-    /// Whether this node leads or proxies the slot. Otherwise it reports no keys in it.
+    /// Whether the slot is listed under this node. Otherwise it reports no keys in it.
     fn is_listed_here(&self, slot: Slot) -> bool {
-        match self.slots.destination(&self.env.context, slot, 0) {
-            Destination::Peer(leader, _) => is_proxied_here(&self.env.context, slot, leader),
-            to => matches!(to, Destination::Here | Destination::Sibling(_)),
-        }
+        let context = &self.env.context;
+        let leader = leader_of(self.slots, context, slot);
+        [listed_node(context, slot, leader), sweeping_node(context, slot, leader)]
+            .contains(&context.me)
     }
 
     fn slot_stats(&mut self, args: &Args<'_>) -> bool {
@@ -136,13 +137,14 @@ impl ServerCommandCall<'_> {
     fn write_topology(&mut self, kind: TopologyReplyKind, reply: &mut Reply<'_>) {
         let (context, routes, resp3) = (&self.env.context, &self.slots.routes, reply.resp3());
         let cache = &mut self.server_commands.topology;
-        let current = (routes.change_count(), proxied_slots(self.env, routes));
+        let current = (routes.change_count(), context.conditions.slot_listing.clone());
         if cache.encoded_for != current {
             cache.encoded_replies.clear();
             cache.encoded_for = current;
         }
         reply.raw(cache.encoded_replies.entry((kind, resp3)).or_insert_with(|| {
-            let ranges = &leader_slot_ranges(&context.members, routes, &cache.encoded_for.1);
+            let ranges =
+                &leader_slot_ranges(&context.members, routes, cache.encoded_for.1.as_ref());
             write_reply(resp3, |reply| match kind {
                 TopologyReplyKind::Slots => write_cluster_slots(context, ranges, reply),
                 TopologyReplyKind::Shards => write_cluster_shards(context, ranges, reply),
@@ -167,8 +169,8 @@ impl ServerCommandCall<'_> {
     fn cluster_info(&self) -> String {
         let routed =
             Slot::all().filter(|slot| self.slots.routes.get(*slot).leader.is_some()).count();
-        let proxied = proxied_slots(self.env, &self.slots.routes);
-        let ranges = leader_slot_ranges(&self.env.context.members, &self.slots.routes, &proxied);
+        let Context { members, conditions, .. } = &self.env.context;
+        let ranges = leader_slot_ranges(members, &self.slots.routes, None);
         let led_by = |matches: fn(State) -> bool| -> u32 {
             let state = |range: &LeaderSlotRange| {
                 let NodeView { id, state, .. } = self.env.context.members.nodes[range.leader_index];
@@ -186,7 +188,9 @@ impl ServerCommandCall<'_> {
             let nodes = self.env.context.members.nodes.iter();
             nodes.filter(|node| matches(node)).count()
         };
-        let mut leaders: Vec<usize> = ranges.iter().map(|range| range.leader_index).collect();
+        let listed =
+            leader_slot_ranges(members, &self.slots.routes, conditions.slot_listing.as_ref());
+        let mut leaders: Vec<usize> = listed.iter().map(|range| range.leader_index).collect();
         leaders.sort_unstable();
         leaders.dedup();
         // Commands wait inside the node for a slot that is unavailable, so the state is "ok" unless

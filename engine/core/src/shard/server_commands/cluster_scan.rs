@@ -3,7 +3,6 @@
 
 use piccolo_command::sweep::ScanOptions;
 use piccolo_resp::{Args, number};
-use piccolo_schema::features::EMPTY_SLOTS;
 use piccolo_schema::ids::Slot;
 
 use super::cluster::CLUSTER_DISABLED_ERROR;
@@ -24,8 +23,7 @@ impl ServerCommandCall<'_> {
             Ok((page, slot)) => {
                 let only_slots = slot.map(|slot| std::iter::once(slot).collect());
                 let sweep =
-                    Sweep::new(page, &self.env.context.locator, session.database, only_slots)
-                        .skipping_empty_slots(self.env.context.members.supports(EMPTY_SLOTS));
+                    Sweep::new(page, &self.env.context.locator, session.database, only_slots);
                 self.begin_task(|| sweep.into_task())
             }
             Err(text) => self.refuse(text),

@@ -1,7 +1,7 @@
 //! Passes the requests that are no commands to their features.
 
 use piccolo_schema::ids::Slot;
-use piccolo_schema::shard_message::BlockedClients;
+use piccolo_schema::shard_message::batch_step::{Replace, Replaced};
 
 use super::Slots;
 use crate::shard::env::ShardEnv;
@@ -11,7 +11,7 @@ use crate::shard::features::transactions::leader::Participant;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::{Direct, READY};
-use crate::shard::protocol::step::{AttemptId, Commands, Condition, Run, Step, StepAnswer};
+use crate::shard::protocol::step::{Commands, Condition, Run, Step, StepAnswer};
 use crate::shard::protocol::{Kind, backup, with_args};
 
 impl Slots {
@@ -102,7 +102,7 @@ impl Slots {
                 return self.observers.publications.leaderships_of_step.clear();
             }
             Step::Try(commands) | Step::Run(Run { commands, .. })
-                if !self.is_met(commands.condition, work.head.slot) =>
+                if !self.is_met(env, commands.condition, work.head.slot) =>
             {
                 return env.reply(requester, StepAnswer::Skipped.encode());
             }
@@ -130,21 +130,21 @@ impl Slots {
         }
     }
 
-    /// The state of a slot's blocked clients after the writes of an attempt, unless one could pop.
-    pub(crate) fn idle_blocked_clients(
+    /// Executes a step for a slot of this shard without a request, unless it might have to wait.
+    pub(crate) fn replace_at_once(
         &mut self,
         env: &mut ShardEnv,
         slot: Slot,
-        id: AttemptId,
-    ) -> Option<BlockedClients> {
-        self.backups_with_leader(env, slot).1.idle_blocked_clients(id)
+        step: &Replace<'_>,
+    ) -> Option<Replaced> {
+        self.backups_with_leader(env, slot).1.replace_at_once(step)
     }
 
-    fn is_met(&self, condition: Condition, slot: Slot) -> bool {
+    fn is_met(&mut self, env: &mut ShardEnv, condition: Condition, slot: Slot) -> bool {
         match condition {
             Condition::Always => true,
             Condition::NoBlockedClient => {
-                !self.observers.standing.as_ref().is_some_and(|it| it.has_waiter_in(slot))
+                !self.backups_with_leader(env, slot).1.has_blocked_client()
             }
             Condition::InSequence(position) => self.sequences.is_next(position),
         }

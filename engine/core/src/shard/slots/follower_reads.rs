@@ -9,7 +9,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::key::Key;
 use piccolo_schema::time::{Now, UnixMillis};
-use piccolo_store::keyspace::Keyspace;
+use piccolo_store::Policy;
 
 use super::Slots;
 use super::siblings::{Sibling, Siblings};
@@ -153,13 +153,14 @@ impl Slots {
         {
             return false;
         }
-        let Context { hasher, locator, memory, counters, .. } = context;
+        let Context { hasher, command_settings, counters, .. } = context;
         let tables = &mut self.replicas.local_slots[slot_index].table;
         tables.run_read(|tables| {
             let lookups = (!command.is_write()).then_some(&mut counters.key_hits_and_misses);
-            let mut keyspace = Keyspace::new(tables, *hasher, now.wall, Version::ZERO, None)
-                .with_locator(locator)
-                .with_size_limits(memory.size_limits.get())
+            // The leader counts the uses of keys.
+            let mut keyspace = command_settings
+                .open(tables, *hasher, now.wall, Version::ZERO, None)
+                .with_policy(Policy::Refuse)
                 .with_lookups(lookups);
             handler(args, &mut keyspace, reply);
             debug_assert!(!keyspace.dirty(), "{} has changed a follower", command.name);

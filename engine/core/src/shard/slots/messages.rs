@@ -2,20 +2,21 @@
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::shard_message::shard_sweep::SweepRead;
 use piccolo_schema::shard_message::{CommitStep, Question, ShardMessage, SlotAnswers, SlotQuery};
 
 use super::Slots;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::blocking::leader::peeks::peek_keys;
 use crate::shard::features::blocking::leader::rounds::add_round_request;
-use crate::shard::features::blocking::leader::waiters::WaitingBatch;
-use crate::shard::features::keyspace::leader::sweeps::{count_keys, list_keys};
+use crate::shard::features::keyspace::leader::sweeps::{count_keys, list_keys, sweep_shard};
 use crate::shard::features::messaging::leader::add_wait_in_slots;
 use crate::shard::features::transactions::leader::locks::renew_all;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
 use crate::shard::protocol::failure::{Cause, Reason};
+use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::step::AttemptId;
 
 impl Slots {
@@ -44,6 +45,10 @@ impl Slots {
             (ShardMessage::EndRestore(id), Some(slot)) => {
                 let (backups, mut leader) = self.backups_with_leader(env, slot);
                 ShardMessage::RestoreEnded(backups.end_restore(&mut leader, id))
+            }
+            (ShardMessage::CheckBlockedClients(slot, id), None) => {
+                let mut leader = self.backups_with_leader(env, slot).1;
+                ShardMessage::BlockedClients(leader.check_blocked_clients(AttemptId(id)))
             }
             (ShardMessage::RenewLocks(id), None) => {
                 renew_all(&mut self.replicas, AttemptId(id), env.context.now.moment);
@@ -102,12 +107,12 @@ impl Slots {
             Some(it @ (ShardMessage::RenewRequest(_) | ShardMessage::KillScripts { .. })) => {
                 return self.submissions.add_message(env, it, work.head.source.node, requester);
             }
+            Some(ShardMessage::WatchedKeys(keys)) if led_slot.is_none() => {
+                self.receive_watch_records(slot_index, &keys);
+                return self.participants.age_watches_if_over_limit(&mut self.replicas, slot_index);
+            }
             Some(ShardMessage::KeysUsed(database, keys)) if led_slot.is_none() => {
                 return self.count_reported_uses(&env.context, database, &keys);
-            }
-            Some(ShardMessage::CheckBlockedClients(slot, id)) if led_slot.is_none() => {
-                let batch = WaitingBatch { id: AttemptId(id), coordinator: requester };
-                return self.backups_with_leader(env, slot).1.serve_blocked_clients(batch);
             }
             Some(ShardMessage::QuerySlots(query)) if led_slot.is_none() => {
                 if let Question::Wait { waited_micros } = query.question {
@@ -127,6 +132,14 @@ impl Slots {
                     env.context.slowlog.served(&query.command);
                 }
                 Some(ShardMessage::SlotAnswers(self.answer_query(env, &query)))
+            }
+            Some(ShardMessage::Sweep(sweep)) if led_slot.is_none() => {
+                if let SweepRead::Keys(pattern) = &sweep.read
+                    && work.head.source != env.request_source()
+                {
+                    env.context.slowlog.served(&Internal::Keys { pattern }.encode());
+                }
+                Some(ShardMessage::Swept(sweep_shard(self, env, &sweep)))
             }
             request => request.and_then(|it| self.answer_message(env, it, led_slot)),
         };

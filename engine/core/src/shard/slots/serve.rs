@@ -10,7 +10,6 @@ use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_store::Tables;
-use piccolo_store::keyspace::Keyspace;
 
 use super::Slots;
 use crate::shard::context::Context;
@@ -22,6 +21,7 @@ use crate::shard::features::pubsub::leader::{
     ReplyTarget, charge_pattern_matching, publish_when_committed,
 };
 use crate::shard::features::scripts::leader::{lacks_lease_for, raise_format_if_storing_library};
+use crate::shard::features::transactions::leader::key_counts::count_intents;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
@@ -330,7 +330,7 @@ impl Slots {
         reply: &mut Reply<'_>,
     ) -> (Option<Version>, Option<&'static str>) {
         if kind == Kind::ShardQuery {
-            answer_shard_query(self, &mut env.context, database, body, reply);
+            answer_shard_query(self, &mut env.context, database, body, count_intents, reply);
             return (None, None);
         }
         self.checkpoint_if_unlogged(slot_index);
@@ -415,9 +415,9 @@ impl Slots {
     ) -> Option<Slot> {
         let (mut empty_tables, limits) =
             (Tables::new(), ScriptLimits { slot: None, only_reads, oom_error: None });
+        let Context { command_settings, hasher, now, .. } = context;
         let mut keyspace =
-            Keyspace::new(&mut empty_tables, context.hasher, context.now.wall, Version::ZERO, None)
-                .with_locator(&context.locator);
+            command_settings.open(&mut empty_tables, *hasher, now.wall, Version::ZERO, None);
         keyspace.select(database);
         let slot = self.scripts.run(text, args, limits, &mut keyspace, reply);
         // Only a leader publishes for a script, so a script without keys runs again in some slot.
@@ -461,7 +461,7 @@ mod tests {
     fn an_old_member_cannot_have_a_key_copied_to_another_database() {
         let mut shard = leader(Now::default());
         let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
-        shard.env.context.members = Members { peers, ..Members::default() }.into();
+        shard.env.context.replace_members(Members { peers, ..Members::default() }.into());
         let transaction = [&[&b"SET"[..], b"k", b"v"][..], &[b"COPY", b"k", b"k", b"DB", b"2"]];
         let body = transaction.map(protocol::encode_command).concat();
         serve(&mut shard, NO_REQUEST, &work(b"k", RequestKind::Unit, &body));

@@ -10,7 +10,6 @@ use piccolo_schema::key_slot::slot_of;
 
 use super::Invocation;
 use crate::shard::clients::session::ListenerKind;
-use crate::shard::clients::topology::is_proxied_here;
 use crate::shard::context::Context;
 use crate::shard::replicas::routes::Destination;
 use crate::shard::slots::Slots;
@@ -81,7 +80,9 @@ pub(crate) fn routing_error(
 /// leader keeps the command.
 fn moved_error(slots: &Slots, context: &Context, slot: Slot) -> Option<String> {
     let Destination::Peer(node, _) = slots.destination(context, slot, 0) else { return None };
-    let node = context.members.node(node).filter(|_| !is_proxied_here(context, slot, node))?;
+    let listing = context.conditions.slot_listing.as_ref();
+    let forwards = listing.is_some_and(|it| it.is_forwarded_by(context.me, slot, node));
+    let node = context.members.node(node).filter(|_| !forwards)?;
     let is_alive = !matches!(node.state, State::Dead | State::Left);
     is_alive.then(|| format!("MOVED {slot} {}", context.cluster_address(node)))
 }

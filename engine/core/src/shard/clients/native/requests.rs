@@ -2,7 +2,6 @@
 
 use piccolo_command::native::write_command;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
-use piccolo_schema::features::EMPTY_SLOTS;
 use piccolo_schema::kv;
 use piccolo_schema::kv::{Answer, Op, Reason, Refusal, Reply, Request, Scan, Value};
 use piccolo_schema::watch::Poll;
@@ -164,8 +163,7 @@ impl NativeInputHandler<'_> {
         let kind = sweep_settings(&self.env.context).scan_page(scan.cursor, count, filter);
         let Some(session) = self.connections.session(self.connection_id) else { return false };
         session.info.last_command = "scan";
-        let sweep = Sweep::new(kind, &self.env.context.locator, session.database, None)
-            .skipping_empty_slots(self.env.context.members.supports(EMPTY_SLOTS));
+        let sweep = Sweep::new(kind, &self.env.context.locator, session.database, None);
         let begun = begin_task(self.connections, &mut self.env.context, self.connection_id, || {
             sweep.into_task()
         });

@@ -1,68 +1,29 @@
-//! A command on collections in several slots, such as SUNIONSTORE or LMPOP.
+//! A pop from collections in several slots, such as LMPOP.
 
 use piccolo_command::Command;
 use piccolo_command::blocking::encode_with_keys;
-use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
 
-use super::gather::{self, Gathered, can_page, too_large};
-use crate::shard::features::transactions::dispatch::coordinator;
-use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::protocol::failure::ReplyResult;
-use crate::shard::protocol::slot_request::{SlotRequest, encode_command};
+use crate::shard::protocol::slot_request::SlotRequest;
 use crate::shard::runtime::call;
 use crate::shard::runtime::task::{OnDisconnect, Task};
-use crate::shard::runtime::task_runner::with_shard;
 
-/// The task for such a command.
-pub(crate) fn cross_slot_task(
+/// The task for such a pop.
+pub(crate) fn pop_task(
     command: &'static Command,
-    how: CrossSlotStrategy,
     locator: Locator,
     database: Database,
     args: &Args<'_>,
 ) -> Task {
     let kept = args.owned(&Lender::default());
-    match how {
-        // Even a read may come to hold locks.
-        CrossSlotStrategy::Gathered => Task::new(OnDisconnect::Continue, async move {
-            match gather::run(command, &locator, database, kept.args()).await? {
-                Gathered::Reply(reply) => Ok(reply),
-                Gathered::NeedsCoordinator if can_page() => {
-                    Box::pin(run_as_transaction(command, database, kept.args())).await
-                }
-                Gathered::NeedsCoordinator => Err(too_large()),
-            }
-        }),
-        // Without a client, the popped elements would be lost.
-        CrossSlotStrategy::KeyByKey => Task::new(OnDisconnect::Cancel, async move {
-            pop_from_first_key(command, &locator, database, kept.args()).await
-        }),
-    }
-}
-
-/// Only under locks can a value be read in several parts.
-async fn run_as_transaction(
-    command: &'static Command,
-    database: Database,
-    args: Args<'_>,
-) -> ReplyResult {
-    let encoded_resp = encode_command(&args.iter().collect::<Vec<_>>());
-    let queued = QueuedCommand {
-        command,
-        slot: None,
-        encoded_resp,
-        database,
-        precomputed_reply: Vec::new(),
-    };
-    let coordinator = with_shard(|shard| {
-        let client = shard.tasks().running.0;
-        coordinator(shard, client)
-    });
-    coordinator.execute_command(queued).await
+    // Without a client, the popped elements would be lost.
+    Task::new(OnDisconnect::Cancel, async move {
+        pop_from_first_key(command, &locator, database, kept.args()).await
+    })
 }
 
 /// LMPOP, ZMPOP, and blocking pops inside MULTI: tries one key after another until a pop succeeds

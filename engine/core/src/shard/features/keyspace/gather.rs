@@ -11,10 +11,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use piccolo_command::Command;
 use piccolo_command::combine::gathering;
 use piccolo_command::combine::packed::TransferSize;
 use piccolo_command::cross_slot::{Operator, SetCommand};
-use piccolo_command::{Command, SizeError};
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{RELEASE_0_5, TRANSACTIONS};
@@ -23,7 +23,7 @@ use piccolo_schema::locator::Locator;
 use piccolo_store::collection::{Kind, PackedElements};
 
 use crate::shard::protocol::SlotRequest;
-use crate::shard::protocol::failure::{Failure, ReplyResult};
+use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult};
 use crate::shard::protocol::fields::{Encoded, Sources};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::encode_command;
@@ -51,21 +51,17 @@ const PROBED_SIZE_FACTOR: i64 = 4;
 /// The most keys in one TOUCH, which keeps the request small.
 const TOUCHED_KEYS_MAX: usize = 64;
 
-/// How gathering has ended.
-pub(crate) enum Gathered {
-    Reply(Vec<u8>),
-    /// The command would transfer more than the limit, or much more than its result needs. Nothing
-    /// was changed. Each source has been counted as a hit or miss.
-    NeedsCoordinator,
-}
+/// What all members need to transfer a value in parts.
+pub(crate) const PAGING_FEATURES: u64 = TRANSACTIONS | RELEASE_0_5;
 
-/// Runs the command, unless it needs a coordinator.
+/// Runs the command. Fails with [`Reason::NeedsPages`] if it would transfer more than the limit, or
+/// much more than its result needs. Each source has then been counted as a hit or miss.
 pub(crate) async fn run(
     command: &Command,
     locator: &Locator,
     database: Database,
     args: Args<'_>,
-) -> Result<Gathered, Failure> {
+) -> ReplyResult {
     // The command itself counts towards the size limit of the request.
     let own = TransferSize { elements: args.len(), bytes: args.iter().map(<[u8]>::len).sum() };
     let size_max = if can_page() { GATHERED_SIZE_MAX.get() } else { TransferSize::MAX };
@@ -74,11 +70,11 @@ pub(crate) async fn run(
     let result =
         if budget.is_some() { gather.run().await } else { Err(GatherError::NeedsCoordinator) };
     match result {
-        Ok(reply) => Ok(Gathered::Reply(reply)),
+        Ok(reply) => Ok(reply),
         Err(GatherError::NeedsCoordinator) => {
             Path::GatheringNeedsCoordinator.count();
             gather.look_up_unread_sources().await?;
-            Ok(Gathered::NeedsCoordinator)
+            Err(Failure { cause: Cause::Refused(Reason::NeedsPages), ..too_large() })
         }
         Err(GatherError::Failed(failure)) => Err(failure),
     }
@@ -86,7 +82,7 @@ pub(crate) async fn run(
 
 /// Whether all members can transfer a value in parts.
 pub(crate) fn can_page() -> bool {
-    with_shard(|shard| shard.env.context.members.lacking(TRANSACTIONS | RELEASE_0_5) == 0)
+    with_shard(|shard| shard.env.context.members.lacking(PAGING_FEATURES) == 0)
 }
 
 /// Why gathering has no reply.
@@ -97,11 +93,7 @@ enum GatherError {
 
 impl From<Failure> for GatherError {
     fn from(failure: Failure) -> Self {
-        // In the released protocol, the home has no other answer for a result that is too large.
-        match SizeError::of(&failure.reply) {
-            Some(SizeError::Transfer) => Self::NeedsCoordinator,
-            _ => Self::Failed(failure),
-        }
+        if failure.is_transfer_too_large() { Self::NeedsCoordinator } else { Self::Failed(failure) }
     }
 }
 

@@ -12,13 +12,15 @@ use piccolo_store::{KeyHasher, Tables};
 
 use crate::shard::context::Context;
 use crate::shard::features::leader::Replicas;
-use crate::shard::features::transactions::leader::key_counts::for_each_intent;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::fields::SweepAccess;
 use crate::shard::protocol::internal::Internal;
 
 /// Entries of each database that a shard samples to estimate the average TTL.
 const TTL_SAMPLE_ENTRY_COUNT: usize = 256;
+
+/// Corrects the counts of these slots for the writes that transactions have not applied yet.
+type CountIntents = fn(&mut Replicas, &mut Context, &SlotSet, &mut KeyCounter);
 
 /// Answers a request of the kind `ShardQuery`.
 #[inline(never)]
@@ -27,10 +29,13 @@ pub(crate) fn answer_shard_query(
     context: &mut Context,
     database: Database,
     body: &[u8],
+    count_intents: CountIntents,
     reply: &mut Reply<'_>,
 ) {
     match Internal::decode(body) {
-        Some(Internal::CountKeys { slots }) => count_keys(replicas, context, slots, reply),
+        Some(Internal::CountKeys { slots }) => {
+            count_keys(replicas, context, slots, count_intents, reply)
+        }
         Some(Internal::FindEmptySlots { access }) => {
             report_empty_slots(replicas, context, access, database, reply);
         }
@@ -78,62 +83,56 @@ fn count_keys(
     replicas: &mut Replicas,
     context: &mut Context,
     bitmap: &[u8],
+    count_intents: CountIntents,
     reply: &mut Reply<'_>,
 ) {
     let leads = context.counters.entry_and_byte_totals.led_slots();
     let mut counted = SlotSet::from_bitmap(bitmap);
     counted.retain(|slot| leads.contains(slot));
-    let (mut all, mut visits) = (KeyCounts::default(), [0; Database::COUNT]);
     let (hasher, now) = (context.hasher, context.now.wall);
+    let mut counter =
+        KeyCounter { all: KeyCounts::default(), visits: [0; Database::COUNT], hasher, now };
     for slot in counted.iter() {
-        let tables = &replicas.local_slots[replicas.slot_index(slot)].table;
-        add_tables(&mut all, &mut visits, tables, hasher, now);
+        counter.add(&replicas.local_slots[replicas.slot_index(slot)].table);
     }
-    for_each_intent(replicas, context, &counted, |_, tables, copies| {
-        add_tables(&mut all, &mut visits, &copies.tables, hasher, now);
-        for (database, table) in tables.iter() {
-            let Some(sum) = all.0.get_mut(&database.number().into()) else { continue };
-            let replaced = copies.replaced(database, table);
-            for (count, replaced) in [
-                (&mut sum.keys, replaced.keys),
-                (&mut sum.keys_with_ttl, replaced.keys_with_ttl),
-                (&mut sum.hashes_with_field_ttl, replaced.hashes_with_field_ttl),
-            ] {
-                *count = count.saturating_sub(replaced as u64);
-            }
-        }
-    });
-    all.0.retain(|_, counts| counts.keys > 0);
-    all.write_answer(&counted, reply);
+    count_intents(replicas, context, &counted, &mut counter);
+    counter.all.0.retain(|_, counts| counts.keys > 0);
+    counter.all.write_answer(&counted, reply);
 }
 
-/// `visits` counts the entries of each database that were sampled for the average TTL.
-fn add_tables(
-    all: &mut KeyCounts,
-    visits: &mut [usize; Database::COUNT],
-    tables: &Tables,
+/// Adds up the keys of a shard's tables.
+pub(crate) struct KeyCounter {
+    pub(crate) all: KeyCounts,
+    /// How many entries of each database were sampled for the average TTL.
+    visits: [usize; Database::COUNT],
     hasher: KeyHasher,
     now: UnixMillis,
-) {
-    for (database, table) in tables.iter().filter(|(database, _)| *database != Database::SYSTEM) {
-        let counts = all.0.entry(database.number().into()).or_default();
-        counts.keys += table.len() as u64;
-        counts.keys_with_ttl += table.entries_with_ttl() as u64;
-        counts.hashes_with_field_ttl += table.hashes_with_field_ttl() as u64;
-        let visits = &mut visits[usize::from(database.number())];
-        if table.entries_with_ttl() == 0 || *visits >= TTL_SAMPLE_ENTRY_COUNT {
-            continue;
-        }
-        table.walk(&hasher, 0, |_, entry| {
-            if let Some(at) = entry.expires.filter(|at| *at > now) {
-                let millis = at.0 - now.0;
-                counts.ttl_samples += 1;
-                counts.sampled_ttl_sum_millis =
-                    counts.sampled_ttl_sum_millis.saturating_add(millis);
+}
+
+impl KeyCounter {
+    pub(crate) fn add(&mut self, tables: &Tables) {
+        let Self { ref mut all, ref mut visits, hasher, now } = *self;
+        for (database, table) in tables.iter().filter(|(database, _)| *database != Database::SYSTEM)
+        {
+            let counts = all.0.entry(database.number().into()).or_default();
+            counts.keys += table.len() as u64;
+            counts.keys_with_ttl += table.entries_with_ttl() as u64;
+            counts.hashes_with_field_ttl += table.hashes_with_field_ttl() as u64;
+            let visits = &mut visits[usize::from(database.number())];
+            if table.entries_with_ttl() == 0 || *visits >= TTL_SAMPLE_ENTRY_COUNT {
+                continue;
             }
-            *visits += 1;
-            *visits < TTL_SAMPLE_ENTRY_COUNT
-        });
+            table.walk(&hasher, 0, |_, entry| {
+                if let Some(at) = entry.expires.filter(|at| *at > now) {
+                    let millis = at.0 - now.0;
+                    counts.ttl_samples += 1;
+                    counts.sampled_ttl_sum_millis =
+                        counts.sampled_ttl_sum_millis.saturating_add(millis);
+                }
+                *visits += 1;
+                *visits < TTL_SAMPLE_ENTRY_COUNT
+            });
+        }
     }
 }
 

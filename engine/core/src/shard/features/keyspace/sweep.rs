@@ -1,11 +1,15 @@
-//! A sweep: a request to every slot, for DBSIZE, SCAN, KEYS, RANDOMKEY and FLUSHALL. A read
-//! [asks each shard](crate::shard::runtime::shard_query) about many slots. Requests to single slots
-//! are sent in windows, so that no shard gets thousands at once.
+//! A sweep: a command on every slot, such as DBSIZE, SCAN, KEYS, RANDOMKEY and FLUSHALL.
+//!
+//! A read asks each shard: about [all its slots](shards), or about
+//! [the next few](crate::shard::runtime::shard_query). The remaining slots get their own requests,
+//! in windows, so that no shard gets thousands at once.
 //!
 //! Each slot is answered once, by its leader. So even during slot migrations DBSIZE counts each key
 //! exactly once and SCAN misses none.
 
+pub(crate) mod caller;
 pub(crate) mod dispatch;
+pub(super) mod shards;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,24 +18,27 @@ use piccolo_command::sweep::{ScanOptions, check_flush_mode};
 use piccolo_resp::number::parse_u64;
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::RELEASE_0_5;
+use piccolo_schema::features::{EMPTY_SLOTS, RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::shard_message::Question;
+use piccolo_schema::shard_message::shard_sweep::SweepRead;
 use piccolo_store::slot_set::SlotSet;
 
 use super::cursor::Cursor;
 use super::empty_slots::remove_empty_slots;
 use super::leader::sweeps::LISTED_KEYS_MAX;
 use super::slot_query::KeyNames;
-use crate::shard::protocol::failure::{Failure, ReplyResult};
+use crate::shard::protocol::failure::Failure;
 use crate::shard::protocol::fields::SweepAccess;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::runtime::shard_query::ShardQuery;
 use crate::shard::runtime::task::{OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
-use crate::shard::runtime::{call, task, wait};
+use crate::shard::runtime::{task, wait};
+use caller::{SlotCaller, WithoutLocks};
+use shards::sweep_shards;
 
 /// Maximum slots queried at once.
 const SLOTS_QUERIED_AT_ONCE_MAX: u16 = 256;
@@ -52,7 +59,10 @@ const SCAN_PAGE_BYTES_MAX: usize = FRAME_BYTES_TARGET;
 const SPARSE_SLOTS_PER_KEY_MIN: usize = 32;
 
 /// RANDOMKEY needs only one key, so it first queries as many slots as a search costs.
-const RANDOM_KEY_SLOTS_BEFORE_SEARCH: u16 = 256;
+const RANDOM_KEY_SLOTS_BEFORE_SEARCH: u16 = 32;
+
+/// After listing this many keys, a sweep lets its shard serve other clients.
+const KEYS_PER_TURN: u64 = 1024;
 
 /// The command that a sweep executes.
 #[derive(Debug)]
@@ -139,6 +149,16 @@ impl SweepSettings {
     }
 }
 
+/// What a sweep may ask of shards.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum ShardRequests {
+    /// Nothing: it writes, has one slot, or some member is older than 0.5.0.
+    None,
+    /// Only a [`ShardQuery`], as in release 0.5.0.
+    Queries,
+    QueriesAndSweeps,
+}
+
 /// A request to every slot.
 #[derive(Debug)]
 pub(crate) struct Sweep {
@@ -149,7 +169,7 @@ pub(crate) struct Sweep {
     is_spread: bool,
     /// Whether a search for empty slots may still begin.
     may_search: bool,
-    asks_shards: bool,
+    shard_requests: ShardRequests,
     /// The next slots, each with its answer if its shard has given one.
     prefetched: VecDeque<(Slot, Option<Vec<u8>>)>,
     /// The next slot to query; `Slot::COUNT` after the last.
@@ -182,20 +202,13 @@ impl Sweep {
             only_slots: of_database.or(only_slots),
             is_spread: single_slot.is_none(),
             may_search: false,
-            asks_shards: false,
+            shard_requests: ShardRequests::None,
             prefetched: VecDeque::new(),
             next_slot_number,
             slots_queried: 0,
             keys: KeyNames::default(),
             running_flush: None,
         }
-    }
-
-    /// Lets the sweep skip empty slots and ask shards, if all members support that. Not for a sweep
-    /// in a transaction, whose own writes are not in the slots yet.
-    pub(crate) fn skipping_empty_slots(self, is_supported: bool) -> Self {
-        let may_search = is_supported && self.is_spread;
-        Self { may_search, ..self }
     }
 
     /// Counts a flush of several slots as running until it ends, so that no recording has a part.
@@ -210,30 +223,60 @@ impl Sweep {
     }
 
     pub(crate) fn into_task(self) -> Task {
-        Task::new(OnDisconnect::continue_if(self.writes()), self.run())
+        let writes = self.writes();
+        Task::new(OnDisconnect::continue_if(writes), async move {
+            let result = self.run(&mut WithoutLocks).await;
+            if writes { result.map_err(Failure::for_partial_write) } else { result }
+        })
     }
 
     /// Returns the reply, or the error of a slot.
     #[expect(clippy::redundant_closure_for_method_calls, reason = "a path fixes one lifetime")]
-    async fn run(mut self) -> ReplyResult {
-        self.asks_shards = self.may_search
-            && !self.writes()
-            && with_shard(|shard| shard.env.context.members.supports(RELEASE_0_5));
+    pub(crate) async fn run<C: SlotCaller>(mut self, caller: &mut C) -> Result<Vec<u8>, C::Error> {
+        let supports = |feature| with_shard(|shard| shard.env.context.members.supports(feature));
+        self.shard_requests = if !self.is_spread || self.writes() || !supports(RELEASE_0_5) {
+            ShardRequests::None
+        } else if supports(RELEASE_0_6) {
+            ShardRequests::QueriesAndSweeps
+        } else {
+            ShardRequests::Queries
+        };
+        let sweeps_shards = self.shard_requests == ShardRequests::QueriesAndSweeps;
+        self.may_search =
+            sweeps_shards || self.is_spread && !C::HOLDS_LOCKS && supports(EMPTY_SLOTS);
         match self.kind {
+            SweepKind::DbSize if sweeps_shards => {
+                let (counted, answers) = self.read_all(caller, SweepRead::Count).await?;
+                let rest: i64 = answers.iter().filter_map(|it| value::integer(&it.1)).sum();
+                Ok(task::reply(|reply| reply.integer(counted as i64 + rest)))
+            }
+            // A longer request would stall its link.
+            SweepKind::Keys { ref pattern }
+                if sweeps_shards && pattern.len() <= FRAME_BYTES_TARGET =>
+            {
+                let read = SweepRead::Keys(pattern.clone());
+                let (_, mut answers) = self.read_all(caller, read).await?;
+                // The order of the keys must not depend on the leaders.
+                answers.sort_by_key(|(slot, _)| *slot);
+                for (_, keys) in answers {
+                    self.keys.add(&keys, usize::MAX);
+                }
+                Ok(task::reply(|reply| self.keys.write(reply)))
+            }
             SweepKind::DbSize => {
-                let mut size = if self.asks_shards { self.count_at_shards().await } else { 0 };
-                while let Some(answers) = self.query_next_window().await? {
+                let mut size = if self.asks_shards() { self.count_at_shards().await } else { 0 };
+                while let Some(answers) = self.query_next_window(caller).await? {
                     size += answers.iter().filter_map(|it| value::integer(&it.1)).sum::<i64>();
                 }
                 Ok(task::reply(|reply| reply.integer(size)))
             }
             SweepKind::FlushDb | SweepKind::FlushAll => {
-                while self.query_next_window().await?.is_some() {}
+                while self.query_next_window(caller).await?.is_some() {}
                 drop(self.running_flush);
                 Ok(task::reply(|reply| reply.ok()))
             }
             SweepKind::Keys { .. } => {
-                while let Some(answers) = self.query_next_window().await? {
+                while let Some(answers) = self.query_next_window(caller).await? {
                     for (_, keys) in answers {
                         self.keys.add(&keys, usize::MAX);
                     }
@@ -241,18 +284,18 @@ impl Sweep {
                 Ok(task::reply(|reply| self.keys.write(reply)))
             }
             SweepKind::RandomKey { .. } => {
-                while let Some(answers) = self.query_next_window().await? {
+                while let Some(answers) = self.query_next_window(caller).await? {
                     // Choosing the first answer to arrive would favor the keys of one shard.
                     let mut answers = answers.into_iter().map(|(_, answer)| answer);
                     if let Some(key) = answers.find(|it| value::bulk(it).is_some()) {
                         return Ok(key);
                     }
                 }
-                Ok(task::reply(|reply| reply.null()))
+                Ok(caller.null_reply())
             }
             SweepKind::Scan(ref scan) => {
                 let allows_short_cursor = scan.allows_short_cursor;
-                let next = self.scan_page(scan.keys_wanted, scan.is_bounded()).await?;
+                let next = self.scan_page(caller, scan.keys_wanted, scan.is_bounded()).await?;
                 let cursor = next.map_or(0, |cursor| cursor.encode(allows_short_cursor));
                 Ok(task::reply(|reply| {
                     reply.array(2);
@@ -263,14 +306,67 @@ impl Sweep {
         }
     }
 
+    fn asks_shards(&self) -> bool {
+        self.shard_requests != ShardRequests::None
+    }
+
+    /// Reads all slots, at their shards if possible. Returns the number of keys that shards have
+    /// examined, and the replies for single slots.
+    async fn read_all<C: SlotCaller>(
+        &mut self,
+        caller: &mut C,
+        read: SweepRead,
+    ) -> Result<(u64, Vec<(Slot, Vec<u8>)>), C::Error> {
+        let mut unread = self.only_slots.take().unwrap_or_else(SlotSet::all);
+        let mut written = take_from(&mut unread, caller.written_slots());
+        let (mut key_count, mut answers, mut asks_shards) = (0, Vec::new(), true);
+        while !unread.is_empty() || !written.is_empty() {
+            let mut window_len = SLOTS_QUERIED_AT_ONCE_MAX.into();
+            if asks_shards {
+                let swept = sweep_shards(&read, self.database, &mut unread).await;
+                charge_client(swept.matches.iter().map(|(_, keys)| keys.len()).sum());
+                answers.extend(swept.matches);
+                key_count += swept.key_count;
+                if read != SweepRead::Count && swept.key_count >= KEYS_PER_TURN {
+                    wait::for_next_turn().await;
+                }
+                // While one window waits for its commits, the other slots often get theirs.
+                asks_shards = swept.slot_count > 0 || answers.is_empty();
+                if swept.is_partial && !swept.has_failed {
+                    window_len = 0;
+                }
+            }
+            let mut window = std::mem::take(&mut written);
+            window.extend(std::iter::from_fn(|| unread.pop()).take(window_len));
+            let request = |slot: &Slot| self.request_for(None).to(*slot, self.database);
+            let replies = caller.call(window.iter().map(request).collect()).await?;
+            answers.extend(window.into_iter().zip(replies));
+        }
+        Ok((key_count, answers))
+    }
+
+    /// Leaves only the slots that may have keys, which include the `written` ones.
+    async fn skip_empty_slots(&mut self, access: SweepAccess, written: Vec<Slot>) {
+        self.may_search = false;
+        let slots = self.only_slots.get_or_insert_with(SlotSet::all);
+        let written = take_from(slots, written);
+        if self.shard_requests == ShardRequests::QueriesAndSweeps {
+            sweep_shards(&SweepRead::FindEmpty, self.database, slots).await;
+        } else {
+            remove_empty_slots(slots, access, self.database).await;
+        }
+        slots.extend(written);
+    }
+
     /// Collects keys in slot order, up to the wanted count or the page size. Returns where the next
     /// call resumes, which queries the rest of the window again; `None` if the scan is complete.
-    async fn scan_page(
+    async fn scan_page<C: SlotCaller>(
         &mut self,
+        caller: &mut C,
         keys_wanted: usize,
         is_bounded: bool,
-    ) -> Result<Option<Cursor>, Failure> {
-        while let Some(answers) = self.query_next_window().await? {
+    ) -> Result<Option<Cursor>, C::Error> {
+        while let Some(answers) = self.query_next_window(caller).await? {
             let mut next_slot = None;
             for (slot, answer) in answers {
                 let mut parts = value::array_items(&answer).into_iter().flatten();
@@ -295,8 +391,15 @@ impl Sweep {
 
     /// The numbers and answers of the next slots, in their order; `None` if no slot is left. Fails
     /// if a slot does.
-    async fn query_next_window(&mut self) -> Result<Option<Vec<(u16, Vec<u8>)>>, Failure> {
+    async fn query_next_window<C: SlotCaller>(
+        &mut self,
+        caller: &mut C,
+    ) -> Result<Option<Vec<(u16, Vec<u8>)>>, C::Error> {
         if self.prefetched.is_empty() && self.next_slot_number < Slot::COUNT {
+            if let Some(access) = self.access_if_search_is_due() {
+                self.skip_empty_slots(access, caller.written_slots()).await;
+                caller.call(Vec::new()).await?;
+            }
             self.prefetch().await;
         }
         let (mut window, mut requests) = (Vec::new(), Vec::new());
@@ -310,11 +413,7 @@ impl Sweep {
             window.push((slot.number(), answer));
         }
         self.slots_queried += window.len() as u16;
-        let mut answers =
-            match call::slots(requests).await.into_iter().collect::<Result<Vec<_>, _>>() {
-                Err(failure) if self.writes() => return Err(failure.for_partial_write()),
-                answers => answers?.into_iter(),
-            };
+        let mut answers = caller.call(requests).await?.into_iter();
         let complete =
             |(slot, known): (u16, Option<_>)| Some((slot, known.or_else(|| answers.next())?));
         Ok((!window.is_empty()).then(|| window.into_iter().filter_map(complete).collect()))
@@ -338,14 +437,9 @@ impl Sweep {
 
     /// Chooses the next slots, and gets the answers that their shards give at once.
     async fn prefetch(&mut self) {
-        if let Some(access) = self.access_if_search_is_due() {
-            self.may_search = false;
-            let slots = self.only_slots.get_or_insert_with(SlotSet::all);
-            remove_empty_slots(slots, access, self.database).await;
-        }
         let mut slots: Vec<_> =
             (0..self.slots_to_prefetch()).map_while(|_| self.next_slot()).collect();
-        if !self.asks_shards || slots.len() < SLOTS_PER_SHARD_QUERY_MIN {
+        if !self.asks_shards() || slots.len() < SLOTS_PER_SHARD_QUERY_MIN {
             return self.prefetched.extend(slots.into_iter().map(|slot| (slot, None)));
         }
         // A scan that resumes within a slot has a different request there.
@@ -360,16 +454,12 @@ impl Sweep {
         let query = ShardQuery::send(Question::List, self.database, &slots, |_| command.clone());
         let mut query = query.complete().await;
         self.prefetched.extend((0..).zip(slots).map(|(at, slot)| (slot, query.take_reply(at))));
-        let bytes = self.prefetched.iter().flat_map(|(_, answer)| answer).map(Vec::len).sum();
-        with_shard(|shard| {
-            let (client, _) = shard.tasks().running;
-            shard.connections.add_partial_result_bytes(client, bytes);
-        });
+        charge_client(self.prefetched.iter().flat_map(|(_, answer)| answer).map(Vec::len).sum());
     }
 
     fn slots_to_prefetch(&self) -> usize {
         let at_once = self.slots_to_query_at_once().into();
-        if !self.asks_shards {
+        if !self.asks_shards() {
             return at_once;
         }
         let settings = with_shard(|shard| dispatch::sweep_settings(&shard.env.context));
@@ -393,11 +483,17 @@ impl Sweep {
     fn access_if_search_is_due(&self) -> Option<SweepAccess> {
         let is_sparse =
             usize::from(self.slots_queried) >= SPARSE_SLOTS_PER_KEY_MIN * (self.keys.count + 1);
+        // In a small database, most slots of a large page would be empty.
+        let has_large_page = |scan: &Scan| {
+            scan.keys_per_slot == 0 && scan.keys_wanted >= SLOTS_QUERIED_AT_ONCE_MAX.into()
+        };
         match &self.kind {
             _ if !self.may_search => None,
             SweepKind::FlushAll => Some(SweepAccess::FlushAll),
             SweepKind::FlushDb => Some(SweepAccess::FlushDatabase),
-            SweepKind::Scan(scan) if scan.is_bounded() || !is_sparse => None,
+            SweepKind::Scan(scan) if scan.is_bounded() || !(is_sparse || has_large_page(scan)) => {
+                None
+            }
             SweepKind::RandomKey { .. } if self.slots_queried < RANDOM_KEY_SLOTS_BEFORE_SEARCH => {
                 None
             }
@@ -428,8 +524,11 @@ impl Sweep {
                 _ => self.next_slot_number,
             };
             let slot = Slot::new(number).filter(|_| self.next_slot_number < Slot::COUNT)?;
-            self.next_slot_number += 1;
-            if self.only_slots.as_ref().is_none_or(|only_slots| only_slots.contains(slot)) {
+            let next =
+                self.only_slots.as_ref().map_or(Some(slot), |it| it.first_from(slot.index()));
+            let skipped = next.map_or(Slot::COUNT, Slot::number) - number;
+            self.next_slot_number = (self.next_slot_number + skipped.max(1)).min(Slot::COUNT);
+            if skipped == 0 {
                 return Some(slot);
             }
         }
@@ -456,6 +555,23 @@ impl Sweep {
             }
         }
     }
+}
+
+/// Removes the `wanted` slots from a set, and returns those that it had.
+fn take_from(slots: &mut SlotSet, mut wanted: Vec<Slot>) -> Vec<Slot> {
+    wanted.retain(|slot| slots.contains(*slot));
+    for slot in &wanted {
+        slots.remove(*slot);
+    }
+    wanted
+}
+
+/// Counts the answers of shards as memory of the client, as those of slots are counted.
+fn charge_client(bytes: usize) {
+    with_shard(|shard| {
+        let (client, _) = shard.tasks().running;
+        shard.connections.add_partial_result_bytes(client, bytes);
+    });
 }
 
 #[cfg(test)]

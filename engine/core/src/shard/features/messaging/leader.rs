@@ -236,8 +236,6 @@ impl StandingRequests {
         let StandingRequest { requester, subject } = self.requests.remove(&request)?;
         match subject {
             Subject::Elements(index) | Subject::ElementsInSlots(index) => {
-                self.answers
-                    .extend(self.waiters.take_batch(index).map(|it| (it.coordinator, None)));
                 self.waiters.remove(index);
             }
             Subject::Key(id) => _ = self.trackers.remove(&(id, request)),

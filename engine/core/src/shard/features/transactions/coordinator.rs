@@ -9,6 +9,7 @@
 //! | [`forwarded`] | the transactions of other nodes' clients, if this node leads all their slots |
 //! | [`queues`] | the submitted transactions that wait or run in this shard |
 //! | [`pipelined`] | the batches of one connection |
+//! | [`passes`] | runs scripts on guessed replies, so that their calls share rounds |
 //! | [`commands`] | splits a command or a script into commands on single slots |
 //! | [`empty_keys`] | spares a pop or a read of many streams the locks of its empty keys |
 //! | [`executed`] | the replies and the Pub/Sub messages of an attempt |
@@ -17,7 +18,7 @@
 //! | [`values`] | reads and writes values, in pages if they are large |
 //! | [`resolution`] | finishes an attempt after its commit point, also without its coordinator |
 
-mod attempt;
+pub(crate) mod attempt;
 pub(super) mod batch;
 mod commands;
 mod empty_keys;
@@ -25,6 +26,7 @@ mod executed;
 pub(crate) mod forwarded;
 mod group_commit;
 pub(super) mod on_copies;
+mod passes;
 pub(super) mod pipelined;
 pub(crate) mod queues;
 pub(crate) mod resolution;
@@ -50,6 +52,7 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
+use piccolo_store::keyspace::settings::CommandSettings;
 
 use super::dispatch::{coordinator, coordinator_as};
 use super::exec::{QueueIndexAndReply, unit_request};
@@ -73,6 +76,7 @@ use attempt::{Attempt, AttemptError};
 use commands::Call;
 use empty_keys::EmptyKeys;
 use executed::Executed;
+use passes::{Passes, can_guess};
 use time::TimeChoice;
 
 /// How long a transaction is repeated while a slot has no leader. A failover takes less.
@@ -101,7 +105,7 @@ pub(crate) struct Coordinator {
     pub(crate) locator: Locator,
     /// The limit for the reply to one command.
     pub(crate) reply_bytes_max: usize,
-    pub(crate) value_bytes_max: usize,
+    pub(crate) command_settings: CommandSettings,
     /// The keyspace events that are on.
     pub(crate) event_classes: EventClasses,
     pub(crate) resp3: bool,
@@ -123,7 +127,7 @@ pub(super) struct Program<'a> {
 }
 
 impl<'a> Program<'a> {
-    fn of(Member { commands, watched, is_bare }: &'a Member) -> Self {
+    fn of(Member { commands, watched, is_bare, .. }: &'a Member) -> Self {
         Self { commands: commands.iter().collect(), watched, is_exec: !is_bare }
     }
 
@@ -142,6 +146,15 @@ impl<'a> Program<'a> {
     /// Whether it has more than one command or watched key.
     fn has_several_parts(&self) -> bool {
         self.commands.len() + self.watched.len() > 1
+    }
+
+    /// The request that sends all of it to one slot.
+    fn request(&self, slot: Slot) -> SlotRequest<'a> {
+        if self.is_exec {
+            unit_request(slot, self.watched.iter(), self.commands.iter().copied())
+        } else {
+            command_request(self.commands[0], slot)
+        }
     }
 
     /// The reply to the client, from the reply of each command.
@@ -264,6 +277,7 @@ impl Coordinator {
                 }
                 Err(error) => error,
             };
+            earlier.is_guessing_refused |= attempt.is_guessing_refused;
             let may_retry = self.may_retry(&error, task::now().moment.since(started_at));
             match error {
                 AttemptError::Unknown(failure) => {
@@ -324,12 +338,7 @@ impl Coordinator {
         slot: Slot,
         program: &Program<'_>,
     ) -> Result<Option<Vec<Vec<u8>>>, Failure> {
-        let request = if program.is_exec {
-            unit_request(slot, program.watched.iter(), program.commands.iter().copied())
-        } else {
-            command_request(program.commands[0], slot)
-        };
-        let reply = call::slot(Step::try_in_slot(&request, self.resp3)).await?;
+        let reply = call::slot(Step::try_in_slot(&program.request(slot), self.resp3)).await?;
         match StepAnswer::in_place_of(&reply) {
             Some(_) => Ok(None),
             None if program.is_exec => split_exec_reply(&reply).map(Some),
@@ -383,7 +392,16 @@ impl Coordinator {
         attempt.wait_for_slots(&earlier.contended_slots).await?;
         attempt.choose_time(if all_support(TRANSACTION_TIME) { time } else { TimeChoice::PerSlot });
         let started_at = task::now().moment;
-        let result = self.run_program(attempt, program, copies).await;
+        let result = if program.script().is_some() {
+            Box::pin(self.run_in_passes(
+                attempt,
+                program,
+                !earlier.is_guessing_refused && can_guess(),
+            ))
+            .await
+        } else {
+            self.run_program(attempt, program, copies).await
+        };
         if program.script().is_some() && !matches!(result, Err(AttemptError::Conflict(_))) {
             if self.is_forwarded() || earlier.must_run_alone || self.is_slow(program) {
                 // The script's CPU time must count, and the clock is read once per turn.
@@ -418,6 +436,17 @@ impl Coordinator {
         }
         attempt.commit().await?;
         Ok(executed)
+    }
+
+    async fn run_in_passes(
+        &self,
+        attempt: &mut Attempt,
+        program: &Program<'_>,
+        guesses: bool,
+    ) -> Result<Executed, AttemptError> {
+        let executed = Passes::new(attempt, &[(self, program)], guesses).next(attempt).await?;
+        attempt.end_passes().await?;
+        executed.ok_or(AttemptError::Lost)
     }
 
     /// Executes the program, on `copies` of its keys unless they are too large.
@@ -507,6 +536,8 @@ impl Coordinator {
         // A script that is alone has been tried there already.
         if let Some(slot) = only_slot(&self.locator, queued).filter(|_| program.has_several_parts())
         {
+            // The slot must not run a script twice.
+            attempt.switch_to_steps().await?;
             let request = command_request(queued, slot);
             let reply = attempt.run(vec![request], RunMode::Keep, format).await?.swap_remove(0);
             if StepAnswer::in_place_of(&reply).is_none() {
@@ -519,9 +550,7 @@ impl Coordinator {
             Call { coordinator: self, attempt, command, args: args.args(), database, format };
         match command.place {
             Place::Script(_) => call.run_script(executed).await,
-            _ if !program.is_exec && queued.slot.is_none() && call.is_gathered_first() => {
-                call.combine_in_pages().await
-            }
+            _ if !program.is_exec => call.run_as(call.plan(true)).await,
             _ => call.run().await,
         }
     }

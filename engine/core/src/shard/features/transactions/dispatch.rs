@@ -1,28 +1,31 @@
-//! Decides which commands run as transactions across slots, and starts their coordinators.
+//! Starts transactions across slots: with a coordinator, or at once.
 
-use piccolo_command::combine::gathering::CrossSlotStrategy;
+use piccolo_command::Command;
 use piccolo_command::script::{Caller, ScriptingState};
-use piccolo_command::{Command, Place, cross_slot};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::features::TRANSACTIONS;
+use piccolo_schema::lender::Lender;
+use piccolo_schema::locator::Locator;
 
 use super::coordinator::{Coordinator, is_single_slot_command};
 use super::exec::QueueIndexAndReply;
 use super::pipeline;
 use super::queue::{QueuedCommand, WatchedKey};
-use crate::shard::clients::dispatch::moved::{differ, hash_slots};
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
-use crate::shard::context::settings::Atomicity;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::keyspace::gather::{self, can_page, too_large};
 use crate::shard::features::keyspace::sweep::dispatch::sweep_settings;
 use crate::shard::features::transactions::local::{
     can_run_at_once, has_watched_key_changed, run_at_once,
 };
+use crate::shard::protocol::encode_command;
+use crate::shard::protocol::failure::{Cause, Reason, cause_of};
 use crate::shard::runtime::io::ShardIo;
-use crate::shard::runtime::task_runner::begin_task;
+use crate::shard::runtime::task::{OnDisconnect, Task};
+use crate::shard::runtime::task_runner::{begin_task, with_shard};
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
@@ -31,32 +34,6 @@ use crate::shard::transport::ConnectionId;
 #[inline]
 pub(crate) fn are_available(context: &Context, listener_kind: ListenerKind) -> bool {
     listener_kind == ListenerKind::Client && context.members.supports(TRANSACTIONS)
-}
-
-/// Whether a command other than a script needs a coordinator. `is_in_one_slot` is about the keys
-/// that it names.
-#[inline]
-pub(crate) fn command_needs_coordinator(
-    context: &Context,
-    (command, args): (&Command, &Args<'_>),
-    database: Database,
-    is_in_one_slot: bool,
-) -> bool {
-    if is_in_one_slot {
-        return cross_slot::sorts_across_slots(&context.locator, command, args, database);
-    }
-    let has_keys = matches!(command.place, Place::Slot(_) | Place::Split(..) | Place::Across(_));
-    command.is_atomic_across_slots()
-        || has_keys && context.settings.atomicity == Atomicity::All
-        || combines_in_one_hash_slot(command, args)
-}
-
-/// The cluster port runs such a command as a transaction. The client port does so too, because a
-/// coordinator on another node must know whether gathering has counted the hits and misses.
-#[inline(never)]
-fn combines_in_one_hash_slot(command: &Command, args: &Args<'_>) -> bool {
-    CrossSlotStrategy::of(command) == Some(CrossSlotStrategy::Gathered)
-        && !differ(hash_slots(command, args))
 }
 
 /// Whether a script's database lets it use other slots. In one of `--single-slot-databases`, only
@@ -148,12 +125,12 @@ pub(super) fn coordinator_as(
         scripts: slots
             .scripts
             .for_transaction(caller, context.hasher, context.memory.value_bytes_max)
-            .with_locator(context.locator.clone()),
+            .with_settings(context.command_settings.clone()),
         sweeps: sweep_settings(context),
         hasher: context.hasher,
         locator: context.locator.clone(),
         reply_bytes_max: connections.budget.bytes_max(),
-        value_bytes_max: context.memory.value_bytes_max,
+        command_settings: context.command_settings.clone(),
         event_classes: context.settings.event_classes,
         resp3: session.is_some_and(|session| session.resp3),
         tracks_reads: session.is_some_and(|session| session.tracks_reads()),
@@ -181,4 +158,34 @@ pub(crate) fn begin(io: &mut ShardIo<'_>, call: &Invocation<'_>) -> DispatchResu
     let queued = call.to_queued(session.database);
     let task = coordinator(io, client).run_command(queued);
     DispatchResult::accepted_if(begin_task(io.connections, &mut io.env.context, client, || task))
+}
+
+/// The task that gathers a command's sources, and starts a coordinator if they are too large. Only
+/// under locks can a value be read in several parts.
+pub(crate) fn gather_task(
+    command: &'static Command,
+    locator: Locator,
+    database: Database,
+    args: &Args<'_>,
+) -> Task {
+    let kept = args.owned(&Lender::default());
+    // Even a read may come to hold locks.
+    Task::new(OnDisconnect::Continue, async move {
+        let result = gather::run(command, &locator, database, kept.args()).await;
+        if cause_of(&result) != Some(Cause::Refused(Reason::NeedsPages)) {
+            return result;
+        }
+        if !can_page() {
+            return Err(too_large());
+        }
+        let encoded_resp = encode_command(&kept.args().iter().collect::<Vec<_>>());
+        let precomputed_reply = Vec::new();
+        let queued =
+            QueuedCommand { command, slot: None, encoded_resp, database, precomputed_reply };
+        let coordinator = with_shard(|shard| {
+            let client = shard.tasks().running.0;
+            Box::new(coordinator(shard, client))
+        });
+        Box::pin(coordinator.execute_command(queued)).await
+    })
 }

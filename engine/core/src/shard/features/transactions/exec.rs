@@ -7,8 +7,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use piccolo_command::Place;
-use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::run::execabort_reason;
 use piccolo_command::spec::Flags;
@@ -20,9 +18,11 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::locator::Locator;
 
+use super::command_plan::TaskPlan;
 use super::coordinator::batch::exec_reply;
+use super::dispatch::gather_task;
 use super::queue::{QueuedCommand, WatchedKey, exec_task, version_requests};
-use crate::shard::features::keyspace::cross_slot::cross_slot_task;
+use crate::shard::features::keyspace::cross_slot::pop_task;
 use crate::shard::features::keyspace::split::Split;
 use crate::shard::protocol::error_reply;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult, into_reply};
@@ -271,14 +271,14 @@ pub(crate) fn multi_key_task(
     bytes_max: usize,
 ) -> Option<Task> {
     let QueuedCommand { command, database, .. } = *queued;
-    queued.with_args(|args| {
-        Some(if let Place::Split(_, merge) = command.place {
-            Split::new(command, merge, locator, database, args, &Lender::default(), bytes_max)
-                .into_task()
-        } else {
-            let strategy = CrossSlotStrategy::of(command)?;
-            cross_slot_task(command, strategy, locator, database, args)
-        })
+    queued.with_args(|args| match TaskPlan::of(command) {
+        TaskPlan::Split(merge) => {
+            let lender = &Lender::default();
+            Some(Split::new(command, merge, locator, database, args, lender, bytes_max).into_task())
+        }
+        TaskPlan::Gather => Some(gather_task(command, locator, database, args)),
+        TaskPlan::KeyByKey => Some(pop_task(command, locator, database, args)),
+        TaskPlan::Sweep(_) | TaskPlan::Refuse => None,
     })
 }
 

@@ -5,11 +5,12 @@
 //! |---|---|
 //! | [`admission`] | decides whether a request waits for a lock |
 //! | [`blocked_clients`] | serves blocked clients between the members of a batch |
-//! | [`delayed_answers`] | answers that wait until read permits have ended |
+//! | [`delayed_answers`] | answers that wait for the end of read permits, or for blocked clients |
 //! | [`execution`] | locks keys, and runs commands without changing the slot |
 //! | [`key_counts`] | what intents add to the key counts of INFO |
 //! | [`locks`], [`pending_writes`] | an attempt's locks and uncommitted writes in a slot |
 //! | [`parallel_commit`] | the steps that let a client have its reply before any fsync |
+//! | [`replace`] | calls that may depend on wrong guesses, and their rollback |
 //! | [`stored`] | intents and decisions in the system database, and how a new leader uses them |
 //! | [`sequences`], [`submissions`] | the order of pipelined scripts; the arrival of `Submit` |
 //! | [`votes`] | answers that wait for a commit and an fsync |
@@ -22,6 +23,7 @@ pub(crate) mod key_counts;
 pub(crate) mod locks;
 pub(super) mod parallel_commit;
 mod pending_writes;
+mod replace;
 pub(crate) mod sequences;
 pub(crate) mod stored;
 pub(crate) mod submissions;
@@ -31,6 +33,7 @@ pub(crate) mod watched_keys;
 use std::time::Duration;
 
 use piccolo_command::script::ScriptingState;
+use piccolo_schema::database::Database;
 use piccolo_schema::features::TRANSACTIONS;
 use piccolo_schema::ids::Slot;
 use piccolo_store::Tables;
@@ -43,9 +46,9 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::features::pubsub::leader::{leadership, reply_after_earlier_messages};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
-use crate::shard::protocol::error_reply;
 use crate::shard::protocol::step::StepAnswer::{self, Done, Lost, Running};
-use crate::shard::protocol::step::{AttemptId, Step};
+use crate::shard::protocol::step::{AttemptId, Commands, Run, RunMode, Step};
+use crate::shard::protocol::{Kind, error_reply};
 use crate::shard::replicas::local_slot::LocalSlot;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::scratch::RETAINED_REPLY_BYTES_MAX;
@@ -100,20 +103,12 @@ impl Participant<'_> {
             Step::Prepare { id, .. } | Step::Validate { id, .. } => Some(id),
             _ => None,
         };
+        if let Step::Prepare { id, .. } | Step::Commit { id, .. } = step {
+            self.serve_woken_clients(id);
+        }
         let answer = match (step, fault) {
-            (Step::Run(run), _) => {
-                let mut answer = self.run_step(head.database, &run, requester);
-                self.local_slot().free_idle_transition();
-                if self.replicas.read_permits.are_in_use() {
-                    let Some(due) = self.delay_for_permits(&run, requester, answer) else { return };
-                    answer = due;
-                }
-                if answer.len() > RETAINED_REPLY_BYTES_MAX {
-                    return self.env.reply_long(requester, answer);
-                }
-                self.env.reply(requester, &answer);
-                return self.replicas.scratch.recycle_reply(answer);
-            }
+            (Step::Run(run), _) => return self.answer_run(head.database, &run, requester),
+            (Step::Replace(replace), _) => return self.answer_replace(&replace, requester),
             (Step::Prepare { id, .. } | Step::Commit { id, .. }, Some(fault))
                 if self.is_refused_by(fault, id) =>
             {
@@ -140,6 +135,26 @@ impl Participant<'_> {
             (step, _) => self.execute_protocol_step(step),
         };
         self.end_step(head, requester, answer, voting);
+    }
+
+    fn answer_run(&mut self, database: Database, run: &Run<'_>, requester: Requester) {
+        let Commands { kind, body, .. } = run.commands;
+        self.env.context.sample_request(database, Kind::of(kind, body), body);
+        if run.mode != RunMode::Unlocked {
+            self.release_savepoints(run.id);
+        }
+        let mut answer = self.run_step(database, run, requester.is_remote());
+        self.report_step(run, &answer);
+        self.local_slot().free_idle_transition();
+        if self.replicas.read_permits.are_in_use() {
+            let Some(due) = self.delay_for_permits(run, requester, answer) else { return };
+            answer = due;
+        }
+        if answer.len() > RETAINED_REPLY_BYTES_MAX {
+            return self.env.reply_long(requester, answer);
+        }
+        self.env.reply(requester, &answer);
+        self.replicas.scratch.recycle_reply(answer);
     }
 
     fn end_step(
@@ -219,6 +234,7 @@ impl Participant<'_> {
             Step::Try(_)
             | Step::Submit(_)
             | Step::Run(_)
+            | Step::Replace(_)
             | Step::Publish { .. }
             | Step::AwaitVote(_)
             | Step::RenewUntilPublished(_) => LOST_ANSWER,
@@ -334,9 +350,10 @@ impl Participant<'_> {
     /// Applies an attempt's records, and calls `and`, as one change. Publishes their events.
     fn apply_writes(
         &mut self,
-        LockHolder { writes, events, lookups, .. }: LockHolder,
+        LockHolder { writes, events, lookups, savepoints, .. }: LockHolder,
         and: impl FnOnce(&mut Keyspace<'_>),
     ) {
+        replace::sample_calls(&mut self.env.context, savepoints);
         lookups.add_to(&mut self.env.context.counters.key_hits_and_misses);
         let (mut applied, has_lost_events) = (Ok(()), events.is_none());
         self.mutate(|keyspace| {

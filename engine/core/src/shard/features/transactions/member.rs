@@ -1,7 +1,7 @@
 //! A transaction as a member of a batch: which transactions qualify, and the limits of a batch.
 
+use piccolo_command::pubsub::MessagingCommand;
 use piccolo_command::script::forwarded_keys;
-use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Place};
 use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
@@ -27,6 +27,8 @@ pub(crate) struct Member {
     pub(super) watched: Vec<WatchedKey>,
     /// It was submitted as one command or script, without MULTI.
     pub(super) is_bare: bool,
+    /// It is a script that probably needs other slots than that of its declared keys.
+    pub(super) leaves_slot: bool,
 }
 
 impl Member {
@@ -77,6 +79,9 @@ impl Member {
 
     /// Its slot, unless it has several.
     pub(super) fn slot(&self) -> Option<Slot> {
+        if self.leaves_slot || self.commands.iter().any(|it| it.slot.is_none()) {
+            return None;
+        }
         self.slots().next().filter(|first| self.slots().all(|slot| slot == *first))
     }
 
@@ -104,12 +109,13 @@ pub(super) fn qualifies<'a>(
         && commands.all(|it| is_simple(locator, it))
 }
 
-fn is_simple(locator: &Locator, queued: &QueuedCommand) -> bool {
+pub(super) fn is_simple(locator: &Locator, queued: &QueuedCommand) -> bool {
     matches!(queued.command.place, Place::Slot(_) | Place::Split(..))
         && only_slot(locator, queued).is_some()
 }
 
-/// Whether another shard can run a transaction: it has scripts and commands on one database's keys.
+/// Whether another shard can run a transaction: it has scripts, PUBLISH, and commands on one
+/// database's keys.
 pub(super) fn can_be_submitted<'a>(
     mut commands: impl Iterator<Item = &'a QueuedCommand> + Clone,
     watched: &[WatchedKey],
@@ -118,11 +124,15 @@ pub(super) fn can_be_submitted<'a>(
     let Some(database) = commands.clone().next().map(|first| first.database) else { return false };
     watched.iter().all(|key| key.database == database)
         && commands.all(|it| {
-            matches!(it.command.place, Slot(_) | Split(..) | Across(_) | Script(_))
-                && !it.command.flags.contains(Flags::PUBSUB)
+            (matches!(it.command.place, Slot(_) | Split(..) | Across(_) | Script(_))
+                || is_publish(it.command))
                 && it.database == database
                 && it.precomputed_reply.is_empty()
         })
+}
+
+pub(super) fn is_publish(command: &Command) -> bool {
+    matches!(command.messaging(), Some(MessagingCommand::Publish(_)))
 }
 
 /// The bytes of a transaction's commands and watched keys.

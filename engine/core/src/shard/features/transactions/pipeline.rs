@@ -8,8 +8,7 @@ use piccolo_schema::ids::Slot;
 
 use super::coordinator::pipelined;
 use super::dispatch::are_available;
-use super::member::{BATCH_BYTES_MAX, BATCH_MEMBERS_MAX, MEMBER_BYTES_MAX, Member};
-use super::queue::QueuedCommand;
+use super::member::{BATCH_BYTES_MAX, BATCH_MEMBERS_MAX, MEMBER_BYTES_MAX, Member, is_publish};
 use crate::shard::clients::backpressure::budget::ClientMemoryBudget;
 use crate::shard::clients::connection::Connections;
 use crate::shard::clients::dispatch::Invocation;
@@ -56,8 +55,10 @@ impl PipelineBatch {
         match call.command.place {
             Place::Session(SessionCommand::Multi | SessionCommand::Exec) => true,
             Place::Slot(_) | Place::Split(..) => is_queued,
-            Place::Script(_) => !is_queued && call.slot.is_some() && call.slot == self.last_slot,
-            _ => false,
+            Place::Script(_) => {
+                !is_queued && call.slot.zip(self.last_slot).is_none_or(|(own, last)| own == last)
+            }
+            _ => is_queued && is_publish(call.command),
         }
     }
 
@@ -76,39 +77,43 @@ pub(crate) fn add_transaction(io: &mut ShardIo<'_>, call: &Invocation<'_>) {
     if let Some(queued) =
         io.connections.session(call.connection_id).and_then(|it| it.transaction.take())
     {
-        add(io, call.connection_id, queued.commands);
+        add(io, call.connection_id, Member { commands: queued.commands, ..Member::default() });
         io.connections.update_charge(call.connection_id);
     }
 }
 
 /// Makes a script that has its text and its caller a member. Returns false if it cannot be one.
 pub(crate) fn add_script(io: &mut ShardIo<'_>, call: &Invocation<'_>) -> bool {
-    let Invocation { connection_id, slot, resp_bytes, .. } = *call;
+    let Invocation { connection_id, resp_bytes, .. } = *call;
     let Some(session) = io.connections.get(connection_id).map(|it| &it.session) else {
         return false;
     };
-    let is_script = |next: &Command| matches!(next.place, Place::Script(_));
-    if slot.is_none()
-        || !can_add(&io.env.context, session, call, resp_bytes.len(), is_script)
+    if !can_add(&io.env.context, session, call, resp_bytes.len())
         || !has_space(&io.connections.budget)
     {
         return false;
     }
     let script = call.to_queued(session.database);
-    add(io, call.connection_id, vec![script]);
+    add(
+        io,
+        call.connection_id,
+        Member { commands: vec![script], is_bare: true, ..Member::default() },
+    );
     true
 }
 
 /// Whether the connection's batch has space for `bytes`, or a batch should begin because the next
-/// command `may_join` it. A node alone has no round trips to save. A full node refuses commands
+/// command may join it. A node alone has no round trips to save. A full node refuses commands
 /// when they are queued, so an earlier member must first have its chance to free memory.
 pub(super) fn can_add(
     context: &Context,
     session: &Session,
     call: &Invocation<'_>,
     bytes: usize,
-    may_join: impl Fn(&Command) -> bool,
 ) -> bool {
+    let may_join = |next: &Command| {
+        matches!(next.place, Place::Script(_) | Place::Session(SessionCommand::Multi))
+    };
     let has_successor = || {
         with_args(call.following_input, |next| piccolo_command::resolve(next).is_ok_and(may_join))
     };
@@ -129,7 +134,7 @@ pub(super) fn has_space(budget: &ClientMemoryBudget) -> bool {
     budget.bytes() <= budget.bytes_max() / 4
 }
 
-fn add(io: &mut ShardIo<'_>, connection_id: ConnectionId, commands: Vec<QueuedCommand>) {
+fn add(io: &mut ShardIo<'_>, connection_id: ConnectionId, member: Member) {
     let Connections { table, task_queue, .. } = io.connections;
     let Some(session) = table.get_mut(connection_id).map(|it| &mut *it.session) else { return };
     let reply_seq = session.reserve_reply(&mut io.env.context, ReplyState::Waiting, None);
@@ -137,7 +142,6 @@ fn add(io: &mut ShardIo<'_>, connection_id: ConnectionId, commands: Vec<QueuedCo
         task_queue.spawn_task(pipelined::task(connection_id), session.resp3);
         Box::default()
     });
-    let member = Member { commands, ..Member::default() };
     (batch.bytes, batch.last_slot) = (batch.bytes + member.bytes(), member.slot());
     let reply_to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
     let memory_bytes = member.memory_bytes();

@@ -5,15 +5,16 @@
 
 use std::collections::BTreeSet;
 
+use piccolo_command::Place;
 use piccolo_command::script::{Locality, ScriptingState};
-use piccolo_command::{Command, Place, SessionCommand};
+use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 
 use super::coordinator::{Coordinator, Program, is_publish, on_copies, only_slot, shared_slot};
 use super::dispatch::{are_available, can_exec_at_once, may_reach_other_slots};
 use super::exec::QueueIndexAndReply;
-use super::member::{Member, qualifies};
+use super::member::{Member, can_be_submitted, qualifies};
 use super::pipeline::{can_add, has_space};
 use super::queue::{QueuedCommand, WatchedKey};
 use crate::shard::clients::connection::{Connection, Connections};
@@ -48,6 +49,8 @@ pub(super) enum PipelinePlan {
     Batch(usize),
     /// Those in this slot are sent at once, as separate requests without locks.
     Sequence(Slot),
+    /// So many of them are submitted at once to one leader, and join its batches in their order.
+    AtLeader(usize),
     /// The first one runs alone.
     Coordinator,
 }
@@ -69,6 +72,7 @@ pub(super) enum AttemptPlan<'a> {
 pub(super) struct EarlierAttempts {
     pub(super) has_left_slot: bool,
     pub(super) must_run_alone: bool,
+    pub(super) is_guessing_refused: bool,
     /// The coordinator has waited once, without locks, for a leader's clock.
     pub(super) has_awaited_clock: bool,
     pub(super) contended_slots: BTreeSet<Slot>,
@@ -86,17 +90,27 @@ pub(crate) fn joins_pipeline(
         return false;
     };
     let Some(transaction) = &session.transaction else { return false };
-    let is_multi = |next: &Command| matches!(next.place, Place::Session(SessionCommand::Multi));
     let commands = transaction.commands.iter();
     let encoded = commands.clone().map(|it| (it.command, it.slot, &it.encoded_resp[..]));
-    can_add(context, session, call, transaction.queued_bytes, is_multi)
+    can_add(context, session, call, transaction.queued_bytes)
         && has_space(&connections.budget)
         && !transaction.has_queueing_error
         && session.watched.len() == 0
-        && qualifies(&context.locator, commands.clone(), &[])
+        && (qualifies(&context.locator, commands.clone(), &[])
+            || can_join_at_leader(context, &transaction.commands))
         && (context.settings.atomicity != Atomicity::Watch
             || shared_slot(&context.locator, commands, &[]).is_some())
         && slots.predicted_refusal_of_any(context, encoded).is_none()
+}
+
+/// Whether a transaction that is not simple needs a coordinator, and only for its keys.
+fn can_join_at_leader(context: &Context, commands: &[QueuedCommand]) -> bool {
+    let with_keys = commands.iter().filter(|it| !is_publish(it));
+    context.members.supports(RELEASE_0_6)
+        && can_be_submitted(commands.iter(), &[])
+        && with_keys.clone().all(|it| matches!(it.command.place, Place::Slot(_) | Place::Split(..)))
+        && (with_keys.clone().any(|it| it.slot.is_none())
+            || differ(with_keys.filter_map(|it| it.slot)))
 }
 
 /// `known` has the replies that need no slot. Only a task can change the client's database, or tell
@@ -131,10 +145,10 @@ pub(crate) fn plan_exec(
 /// lock, or joins that slot's group commit.
 pub(super) fn plan_pipeline<'a>(
     context: &Context,
-    mut members: impl Iterator<Item = &'a Member> + Clone,
+    members: impl Iterator<Item = &'a Member> + Clone,
     is_contended: impl Fn(Slot) -> bool,
 ) -> PipelinePlan {
-    let can_join = |it: &&Member| it.script().is_none() && !it.slots().any(&is_contended);
+    let can_join = |it: &&Member| it.is_simple(&context.locator) && !it.slots().any(&is_contended);
     let (mut count, mut rounds, mut previous) = (0, 0, None);
     for slot in members.clone().take_while(can_join).map(Member::slot) {
         rounds += slot.map_or(ROUNDS_ACROSS_SLOTS, |_| usize::from(slot != previous));
@@ -143,7 +157,14 @@ pub(super) fn plan_pipeline<'a>(
     if rounds > ROUNDS_ACROSS_SLOTS && context.settings.atomicity != Atomicity::Watch {
         return PipelinePlan::Batch(count);
     }
-    members.next().and_then(Member::slot).map_or(PipelinePlan::Coordinator, PipelinePlan::Sequence)
+    if let Some(slot) = members.clone().next().and_then(Member::slot) {
+        return PipelinePlan::Sequence(slot);
+    }
+    // A script in one slot may do what one across slots cannot, such as calling from a callback.
+    match members.take_while(|it| it.script().is_none() || it.slot().is_none()).count() {
+        count @ 2.. if context.members.supports(RELEASE_0_6) => PipelinePlan::AtLeader(count),
+        _ => PipelinePlan::Coordinator,
+    }
 }
 
 pub(super) fn plan_attempt<'a>(

@@ -16,11 +16,8 @@ use piccolo_schema::time::Moment;
 
 use super::table::PendingTable;
 use crate::shard::context::Context;
-use crate::shard::env::ShardEnv;
-use crate::shard::mesh::work::{
-    ANY_TERM, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
-};
-use crate::shard::protocol::Kind;
+use crate::shard::env::{ShardEnv, UNANSWERED_ID};
+use crate::shard::mesh::work::{Requester, ReturnAddress};
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::direct::{DIRECT_REQUEST_BIT, Direct};
 use crate::shard::replicas::routes::Destination;
@@ -33,9 +30,6 @@ use crate::shard::slots::Slots;
 const PING_INTERVAL: Duration = Duration::from_millis(250);
 /// Time without an answer to a ping after which the link's standing requests are lost.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The id of a request whose answers are ignored.
-const UNANSWERED_ID: u64 = u32::MAX as u64;
 
 /// Where a direct request goes, and whether it is a standing request: one that stays there until a
 /// key changes, and may be answered several times.
@@ -271,17 +265,7 @@ fn transmit(
         Target::Once(to) | Target::Shard(to) => (Slot::of_hash(to.shard), Database::FIRST),
         Target::Leader(slot, database) => (slot, database),
     };
-    let head = SlotRequestHeader {
-        slot,
-        database,
-        kind: Kind::Direct,
-        resp3: false,
-        redirect_round: 0,
-        source: env.request_source(),
-        deadline: Moment::NEVER,
-        term: ANY_TERM,
-    };
-    let (work, address) = (SlotWorkRequest { head, body }, ReturnAddress::Own(id));
+    let (work, address) = (env.direct_request(slot, database, body), ReturnAddress::Own(id));
     if node != env.context.me {
         return env.send_request(node, Lane::Ordinary, id, &work, Validity::default());
     }

@@ -13,7 +13,7 @@ use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::backup::is_merge;
 use crate::shard::protocol::internal::Internal;
-use crate::shard::protocol::step::{Run, Step};
+use crate::shard::protocol::step::Step;
 
 /// A key by its slot and hash. Like a lock, it stands for that name in every database.
 pub(crate) type HeldKey = (Slot, u64);
@@ -87,6 +87,7 @@ pub(crate) fn leave_fast_path_if_awaited(replicas: &mut Replicas, slot_index: us
     {
         local_slot.set_may_have_held_keys(true);
         standing.waiters.held_keys.changed_slots.push(slot);
+        replicas.recheck_before_sweep(slot);
     }
 }
 
@@ -98,6 +99,7 @@ pub(crate) fn update_slots(replicas: &mut Replicas) {
         let slot_index = replicas.partition.slot_index(slot);
         let has_held_keys = standing.waiters.held_keys.has_key_in(slot);
         replicas.local_slots[slot_index].set_may_have_held_keys(has_held_keys);
+        replicas.recheck_before_sweep(slot);
         replicas.on_unlocked(slot_index);
     }
 }
@@ -139,13 +141,7 @@ pub(crate) fn footprint_of<'a>(work: &SlotWorkRequest<'a>) -> Option<Footprint<'
         Kind::Command | Kind::Transaction | Kind::Internal => {
             Some(Footprint::of(work.head.kind.into(), work.body))
         }
-        Kind::Step => match Step::decode(work.body)? {
-            Step::Try(commands) | Step::Run(Run { commands, .. }) => {
-                Some(Footprint::of(commands.kind, commands.body))
-            }
-            Step::Lock(_) => Some(Footprint::WholeSlot),
-            _ => None,
-        },
+        Kind::Step => Step::decode(work.body)?.footprint(),
         // The words of a command include its keys.
         Kind::Take => match Internal::decode(work.body)? {
             Internal::Take { wait: 0, command, .. } | Internal::Read { wait: 0, command, .. } => {

@@ -46,13 +46,6 @@ pub(crate) struct DeferredTake {
     pub(crate) requester: Requester,
 }
 
-/// A batch of transactions that waits for the takes of blocked clients.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct WaitingBatch {
-    pub(crate) id: AttemptId,
-    pub(crate) coordinator: Requester,
-}
-
 /// A blocked client, as the leader of its keys sees it.
 #[derive(Debug, Default)]
 struct Waiter {
@@ -116,7 +109,7 @@ pub(crate) struct Waiters {
     deferred_takes: BTreeMap<usize, DeferredTake>,
     /// The waiters that were woken for uncommitted elements, each with its batch, and
     /// whether that still waits for its take.
-    batches: BTreeMap<usize, (WaitingBatch, bool)>,
+    batches: BTreeMap<usize, (AttemptId, bool)>,
     /// The deferred takes that are to be served now.
     pub(crate) due_takes: VecDeque<DeferredTake>,
 }
@@ -357,7 +350,7 @@ impl Waiters {
             let Some(waiter) = waiter else { continue };
             // A take cannot finish before the batch that has woken its waiter.
             let (slot, batch) = (self.queues[waiter.queues[0]].id.0, self.batches.get(&index));
-            if batch.is_some_and(|(batch, _)| has_locks(slot, batch.id)) {
+            if batch.is_some_and(|(batch, _)| has_locks(slot, *batch)) {
                 waiter.needs_renewal = true;
             } else if !std::mem::take(&mut waiter.needs_renewal) {
                 return Some(waiter.request);
@@ -402,28 +395,33 @@ impl Waiters {
         self.changed.clear();
     }
 
-    /// Wakes a key's oldest waiter for the `available` elements that a batch has not committed yet,
-    /// if that waiter is the next to pop, and uses no other key.
+    /// Wakes a key's oldest waiters for the `available` elements that a batch has not committed
+    /// yet, as long as each is the next to pop, and uses no other key.
     pub(crate) fn wake_for_batch(
         &mut self,
         key: AwaitedKey<'_>,
         available: usize,
-        batch: WaitingBatch,
+        batch: AttemptId,
         now: Moment,
-    ) -> Option<RequestKey> {
-        let queue = self.find_queue(key).filter(|it| self.queues[*it].reserved == 0)?;
-        let (_, index) = self.queues[queue].waiting.pop_front_if(|(_, index)| {
-            let Waiter { queues, held_keys, .. } = &self.all[*index];
-            queues.len() == 1 && held_keys[..] == [(key.id.0, key.id.2)]
-        })?;
-        Path::PopInBatch.count();
-        self.batches.insert(index, (batch, true));
-        self.hold_keys(index, queue);
-        Some(self.reserve(index, queue, available, now))
+    ) -> Vec<RequestKey> {
+        let (queue, mut woken) =
+            (self.find_queue(key).filter(|it| self.queues[*it].reserved == 0), Vec::new());
+        while let Some(queue) = queue.filter(|it| self.queues[*it].reserved < available)
+            && let Some((_, index)) = self.queues[queue].waiting.pop_front_if(|(_, index)| {
+                let Waiter { queues, held_keys, .. } = &self.all[*index];
+                queues.len() == 1 && held_keys[..] == [(key.id.0, key.id.2)]
+            })
+        {
+            Path::PopInBatch.count();
+            self.batches.insert(index, (batch, true));
+            self.hold_keys(index, queue);
+            woken.push(self.reserve(index, queue, available, now));
+        }
+        woken
     }
 
     /// The batch that waits for a waiter's take. Only the first call returns it.
-    pub(crate) fn take_batch(&mut self, index: usize) -> Option<WaitingBatch> {
+    pub(crate) fn take_batch(&mut self, index: usize) -> Option<AttemptId> {
         let (batch, is_waiting) = self.batches.get_mut(&index)?;
         std::mem::take(is_waiting).then_some(*batch)
     }

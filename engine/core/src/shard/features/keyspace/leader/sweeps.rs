@@ -4,8 +4,10 @@ use piccolo_command::sweep::SlotKeys;
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::shard_message::shard_sweep::{ShardSweep, SweepRead, SweptSlots};
 use piccolo_schema::shard_message::{SlotAnswers, SlotQuery};
 use piccolo_schema::time::{Now, UnixMillis};
+use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -17,6 +19,71 @@ use crate::shard::protocol::with_args;
 pub(crate) const LISTED_KEYS_MAX: usize = 32 << 10;
 /// The most bytes of keys in one answer, which other answers on its link cannot overtake.
 const LISTED_BYTES_MAX: usize = 1 << 20;
+
+/// Answers a [shard sweep](crate::shard::features::keyspace::sweep::shards).
+pub(crate) fn sweep_shard(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    &ShardSweep { ref read, database, ref slots }: &ShardSweep,
+) -> SweptSlots {
+    let mut slots = replicas.readable_slots(&env.context, &SlotSet::from_bitmap(slots));
+    let mut answer = SweptSlots::default();
+    match read {
+        SweepRead::Count => {
+            answer.key_count = replicas.key_count_in(&env.context, &slots, database) as u64;
+        }
+        SweepRead::FindEmpty => {
+            slots = slots.difference(&replicas.slots_with_keys(&env.context, &slots, database));
+        }
+        SweepRead::Keys(pattern) => {
+            answer = match_keys(replicas, env, &mut slots, database, pattern)
+        }
+    }
+    SweptSlots { slots: slots.to_bitmap(), ..answer }
+}
+
+/// Lists the keys that match, and removes the slots that exceed the limits of one answer.
+fn match_keys(
+    replicas: &mut Replicas,
+    env: &mut ShardEnv,
+    slots: &mut SlotSet,
+    database: Database,
+    pattern: &[u8],
+) -> SweptSlots {
+    let mut unlisted = replicas.slots_with_keys(&env.context, slots, database);
+    let (mut answer, mut keys, mut bytes, mut found) = (SweptSlots::default(), 0, 0, Vec::new());
+    unlisted.retain(|slot| {
+        if answer.is_partial {
+            return true;
+        }
+        let count = replicas.key_count(slot, database);
+        if keys + count > LISTED_KEYS_MAX {
+            answer.is_partial = count <= LISTED_KEYS_MAX;
+            return true;
+        }
+        found.clear();
+        replicas.mutate_and_replicate(env, replicas.slot_index(slot), |keyspace| {
+            keyspace.select(database);
+            keyspace.write_matching(pattern, &mut Reply::new(&mut found, false));
+        });
+        keys += count;
+        if bytes + found.len() > LISTED_BYTES_MAX {
+            answer.is_partial = true;
+            return true;
+        }
+        if found != b"*0\r\n" {
+            bytes += found.len();
+            answer.matches.push((slot, found.clone()));
+        }
+        answer.key_count += count as u64;
+        false
+    });
+    slots.remove_all(&unlisted);
+    replicas.charge_turn(bytes + keys);
+    // A slot that is too large for an answer of its own would stop the next request too.
+    answer.is_partial &= answer.key_count > 0;
+    answer
+}
 
 pub(crate) fn count_keys(
     replicas: &mut Replicas,
@@ -91,6 +158,5 @@ fn key_count(
     database: Database,
 ) -> Option<u32> {
     is_readable(replicas, context, slot).then_some(())?;
-    let mut tables = replicas.local_slots[replicas.slot_index(slot)].table.iter();
-    tables.find(|(of, _)| *of == database).map_or(0, |(_, table)| table.len()).try_into().ok()
+    replicas.key_count(slot, database).try_into().ok()
 }

@@ -8,7 +8,7 @@ use piccolo_store::slot_set::SlotSet;
 
 use super::{SweepKind, SweepSettings};
 use crate::shard::clients::session::ListenerKind;
-use crate::shard::clients::topology::is_proxied_here;
+use crate::shard::clients::topology::{listed_node, sweeping_node};
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 
@@ -24,7 +24,7 @@ pub(crate) fn sweep_settings(context: &Context) -> SweepSettings {
 }
 
 /// The slots that a command without a key covers: all (`None`), or on the cluster port those that
-/// this node leads. Clients route a pattern by its hashtag, so that adds a proxied slot.
+/// are listed under this node. Clients route a pattern by its hashtag.
 pub(crate) fn swept_slots(
     slots: &Slots,
     context: &Context,
@@ -35,7 +35,8 @@ pub(crate) fn swept_slots(
         let tagged = pattern_of(kind).filter(|it| hashtag(it) != *it).map(slot_of);
         let is_swept = |&slot: &Slot| {
             let leader = slots.routes.get(slot).leader;
-            leader == context.me || tagged == Some(slot) && is_proxied_here(context, slot, leader)
+            sweeping_node(context, slot, leader) == context.me
+                || tagged == Some(slot) && listed_node(context, slot, leader) == context.me
         };
         Slot::all().filter(is_swept).collect()
     })

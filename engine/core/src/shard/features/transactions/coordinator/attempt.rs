@@ -1,9 +1,13 @@
 //! One attempt of a transaction: the slots that it has locked, and its two-phase commit.
 
 mod commit;
+pub(crate) mod guesses;
 mod members;
 mod parallel_commit;
+pub(super) mod pass;
 mod renewal;
+mod rounds;
+mod slot_calls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,6 +27,7 @@ use crate::shard::protocol::step::{
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
 use parallel_commit::Staging;
+use pass::{Mode, Pass};
 use renewal::Renewal;
 
 /// The time between two renewals of the locks of a long attempt.
@@ -33,7 +38,7 @@ const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// An attempt lets the shard serve other clients after this many rounds or steps. The shard answers
 /// steps for its own slots within the turn.
 const ROUNDS_PER_TURN: usize = 64;
-const STEPS_PER_TURN: usize = 1024;
+const STEPS_PER_TURN: usize = 256;
 
 /// Why an attempt has ended without a known commit.
 #[derive(Debug)]
@@ -50,6 +55,10 @@ pub(super) enum AttemptError {
     Early(Moment),
     /// Some transactions of a batch cannot share it.
     MustRunAlone,
+    /// A member must follow the commit of the earlier ones, which may serve a blocked client.
+    BlockedClient,
+    /// A member's run cannot go on in this pass. It ends no attempt.
+    Interrupted,
     /// Another attempt would fail too.
     Refused(Failure),
     /// The attempt may have committed.
@@ -62,7 +71,7 @@ impl AttemptError {
         match answer {
             Err(Failure { cause: Cause::Refused(Reason::Unreachable), .. }) => Self::Unreachable,
             Err(failure) => Self::Refused(failure),
-            Ok((StepAnswer::Skipped, _)) => Self::MustRunAlone,
+            Ok((StepAnswer::Skipped, _)) => Self::BlockedClient,
             Ok(_) => Self::Lost,
         }
     }
@@ -89,12 +98,23 @@ pub(super) async fn complete_steps(steps: Vec<SlotRequest<'static>>) -> Result<(
     other.map_or(Ok(()), |answer| Err(AttemptError::of(answer)))
 }
 
+fn send_in_background(steps: Vec<SlotRequest<'static>>) {
+    with_shard(|shard| shard.tasks().spawn(async || _ = call::slots(steps).await));
+}
+
+fn count_round() {
+    with_shard(|shard| shard.env.context.own_shared_counters().transactions.rounds.add(1));
+}
+
 /// What the coordinator knows of a slot in which it may hold locks.
 #[derive(Debug, Default)]
 struct Participant {
-    /// The number of `Lock` and `Run` steps sent to the slot, which checks that it has lost none.
+    /// The number of steps that have taken locks in the slot, which checks that it has lost none.
     step_count: u32,
+    /// It has writes that no `Replace` can roll back.
     has_writes: bool,
+    /// It has had a step that no `Replace` can roll back.
+    is_needed: bool,
 }
 
 /// One try of a transaction, from its first lock to its commit or abort.
@@ -109,7 +129,7 @@ pub(super) struct Attempt {
     renewal: Option<Renewal>,
     /// How many batches of requests it has sent.
     round_count: usize,
-    /// How many `Run` steps it has sent since it last waited for a turn.
+    /// How many calls and `Run` steps it has had since it last waited for a turn.
     steps_in_turn: usize,
     /// Its next commands run even if memory is full.
     pub(super) ignores_memory: bool,
@@ -117,7 +137,12 @@ pub(super) struct Attempt {
     time: Option<AttemptTime>,
     /// When it asked its slots to stay locked after the commit.
     keeps_locks_since: Option<Moment>,
-    /// The slots that refuse its commands while a client is blocked in them.
+    pub(super) pass: Pass,
+    /// A slot has not taken a `Replace`, which a guess may have caused.
+    pub(super) is_guessing_refused: bool,
+    /// The slots of the running member's steps and confirmed calls, and whether it has written each.
+    pub(super) used_slots: BTreeMap<Slot, bool>,
+    /// The slots that refuse its `Run` steps while a client is blocked in them.
     pub(super) slots_without_waiters: BTreeSet<Slot>,
     /// The slots that have not run its commands.
     pub(super) failed_slots: BTreeSet<Slot>,
@@ -145,7 +170,8 @@ impl Attempt {
         );
         for &slot in slots {
             self.renew_locks_if_due().await?;
-            self.participants.entry(slot).or_default().step_count = 1;
+            self.participants
+                .insert(slot, Participant { step_count: 1, has_writes: false, is_needed: true });
             complete_steps(vec![Step::Lock(self.id).to(slot, Database::FIRST)]).await?;
         }
         Ok(())
@@ -185,7 +211,7 @@ impl Attempt {
         Ok(())
     }
 
-    /// Runs requests in their slots, and returns their replies.
+    /// Runs requests in their slots, and returns their replies. In a pass, those may be guesses.
     pub(super) async fn run(
         &mut self,
         requests: Vec<SlotRequest<'_>>,
@@ -193,7 +219,25 @@ impl Attempt {
         format: ReplyFormat,
     ) -> Result<Vec<Vec<u8>>, AttemptError> {
         debug_assert_eq!(self.staging, Staging::NotTried, "no command runs after the first vote");
+        match mode {
+            _ if self.pass.mode() == Mode::Steps => {}
+            RunMode::Keep if self.can_call(&requests) => return self.call(requests, format).await,
+            RunMode::Unlocked => self.make_exact().await?,
+            RunMode::Keep | RunMode::DryRun => self.switch_to_steps().await?,
+        }
+        self.run_steps(requests, mode, format).await
+    }
+
+    async fn run_steps(
+        &mut self,
+        requests: Vec<SlotRequest<'_>>,
+        mode: RunMode,
+        format: ReplyFormat,
+    ) -> Result<Vec<Vec<u8>>, AttemptError> {
         self.begin_round().await?;
+        if !requests.is_empty() {
+            count_round();
+        }
         let time = self.time.as_ref().filter(|_| mode != RunMode::Unlocked).map(|it| it.time);
         let (slots, mut steps) =
             (requests.iter().map(|it| it.slot).collect::<Vec<_>>(), Vec::new());
@@ -203,6 +247,8 @@ impl Attempt {
                 let participant = self.participants.entry(slot).or_default();
                 (number, participant.step_count) =
                     (participant.step_count, participant.step_count + 1);
+                participant.is_needed = true;
+                self.used_slots.entry(slot).or_default();
             }
             let condition = if self.slots_without_waiters.contains(&slot) {
                 Condition::NoBlockedClient
@@ -224,6 +270,7 @@ impl Attempt {
             match answer {
                 Ok((StepAnswer::Wrote, reply)) => {
                     self.participants.entry(slot).or_default().has_writes = true;
+                    self.used_slots.insert(slot, true);
                     replies.push(reply);
                 }
                 Ok((StepAnswer::Read, reply)) => replies.push(reply),
@@ -259,11 +306,14 @@ impl Attempt {
         error.map_or(Ok(()), |error| Err(Failure::of_command(error).into()))
     }
 
-    /// Lets the shard serve other clients, and renews the locks, if either is due.
     pub(super) async fn begin_round(&mut self) -> Result<(), AttemptError> {
         self.round_count += 1;
-        if self.round_count.is_multiple_of(ROUNDS_PER_TURN) || self.steps_in_turn >= STEPS_PER_TURN
-        {
+        self.pause_if_due(self.round_count.is_multiple_of(ROUNDS_PER_TURN)).await
+    }
+
+    /// Lets the shard serve other clients, and renews the locks, if either is due.
+    pub(super) async fn pause_if_due(&mut self, ends_turn: bool) -> Result<(), AttemptError> {
+        if ends_turn || self.steps_in_turn >= STEPS_PER_TURN {
             self.steps_in_turn = 0;
             wait::for_next_turn().await;
         }
@@ -304,7 +354,7 @@ impl Attempt {
 
     fn release_kept_locks(&self) {
         if self.keeps_locks_since.is_some() {
-            self.send_in_background(&Step::Release(self.id));
+            send_in_background(self.requests(&Step::Release(self.id)));
         }
     }
 
@@ -317,12 +367,7 @@ impl Attempt {
     /// As [`Self::abort`], without waiting for slots that may be unreachable.
     pub(super) fn abort_in_background(self) {
         self.release_kept_locks();
-        self.send_in_background(&Step::Abort(self.id));
-    }
-
-    fn send_in_background(&self, step: &Step<'_>) {
-        let requests = self.requests(step);
-        with_shard(|shard| shard.tasks().spawn(async || _ = call::slots(requests).await));
+        send_in_background(self.requests(&Step::Abort(self.id)));
     }
 
     /// The requests that send `step` to all of its slots.

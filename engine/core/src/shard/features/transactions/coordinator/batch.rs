@@ -1,18 +1,19 @@
 //! Commits several transactions as one, and splits the replies. A batch never reports a refusal to
 //! a client: the members that may have caused it run alone, and get their own replies.
 
-mod blocked_clients;
 mod execution;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use piccolo_schema::features::{ORDERED_MESSAGES, RELEASE_0_5};
+use piccolo_schema::features::ORDERED_MESSAGES;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Moment;
 
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
+use super::passes::can_guess;
 use super::time::TimeChoice;
 use super::{Coordinator, all_support, confirm_awaited};
 use crate::shard::features::transactions::member::Member;
@@ -31,7 +32,7 @@ pub(super) const BATCH_REPLY_BYTES_MAX: usize = 8 << 20;
 /// Transactions of one database and RESP version, in the order in which they take effect.
 #[derive(Default)]
 pub(super) struct Batch<'a> {
-    /// A group commit may drop the last ones, which its outcome then does not concern.
+    /// The batch may drop the last ones, which its outcome then does not concern.
     pub(super) members: Vec<&'a Member>,
     /// The slots for which each attempt first waits. If there are none, a conflict ends the batch.
     pub(super) contended_slots: BTreeSet<Slot>,
@@ -41,8 +42,6 @@ pub(super) struct Batch<'a> {
     pub(super) origins: Vec<PeerWrite>,
     /// The first attempt, if that has locked `contended_slots` already.
     pub(super) locked: Option<Attempt>,
-    /// The slots in which clients were blocked. Members that write them run one by one.
-    pub(super) awaited_slots: BTreeSet<Slot>,
     /// The slots of each member that has run.
     pub(super) used_slots: Vec<BTreeSet<Slot>>,
     pub(super) written_slots: BTreeSet<Slot>,
@@ -65,8 +64,10 @@ impl Coordinator {
         let (now, mut time) = (task::now().moment, TimeChoice::NOW);
         let time_left = batch.deadline.map_or(Duration::MAX, |deadline| deadline.since(now));
         let gives_up_at = now + FIRST_PHASE_TIME_MAX.min(time_left / 2);
+        let mut guesses = can_guess();
         loop {
-            let (locked, mut execution) = (batch.locked.take(), Execution::default());
+            let (locked, mut execution) =
+                (batch.locked.take(), Execution { guesses, ..Execution::default() });
             let unlocked =
                 if locked.is_some() { BTreeSet::new() } else { batch.contended_slots.clone() };
             let mut attempt = locked.unwrap_or_else(|| Attempt::new(self.ids.next()));
@@ -79,15 +80,25 @@ impl Coordinator {
                 Err(AttemptError::Unknown(error)) => return Outcome::Unknown(error),
                 Err(failure) => failure,
             };
-            let failed_slots = std::mem::take(&mut attempt.failed_slots);
-            let awaited_slots = &failed_slots & &attempt.slots_without_waiters;
+            let mut failed_slots = std::mem::take(&mut attempt.failed_slots);
+            if execution.failed_member.is_some_and(|at| batch.members[at].is_simple(&self.locator))
+            {
+                failed_slots.extend(attempt.pass.slots_with_changed_watch());
+            }
+            guesses &= !attempt.is_guessing_refused;
             attempt.abort_in_background();
             // Lets the abort precede the next attempt.
             wait::for_spawned_tasks().await;
-            let (may_retry, running) = (task::now().moment < gives_up_at, execution.running);
-            if running.start > 0 {
+            let may_retry = task::now().moment < gives_up_at;
+            if let Some(at @ 1..) = execution.failed_member {
                 // Otherwise the first members could run again for each later one.
-                batch.members.truncate(running.end);
+                let must_follow = matches!(failure, AttemptError::BlockedClient) && may_retry;
+                if must_follow || !batch.members[at].is_simple(&self.locator) {
+                    batch.members.truncate(at + usize::from(!must_follow));
+                }
+                if must_follow {
+                    continue;
+                }
             }
             let is_group_commit = !batch.contended_slots.is_empty();
             match failure {
@@ -103,21 +114,13 @@ impl Coordinator {
                     self.gauges.lost_lock_retries.add(1);
                     wait::for_next_turn().await;
                 }
-                AttemptError::MustRunAlone
-                    if may_retry
-                        && is_group_commit
-                        && !awaited_slots.is_empty()
-                        && all_support(RELEASE_0_5) =>
-                {
-                    batch.awaited_slots.extend(awaited_slots);
+                _ => {
+                    return batch.outcome_of(
+                        &self.locator,
+                        (failure, execution.failed_member),
+                        failed_slots,
+                    );
                 }
-                _ if running.len() == 1
-                    && !batch.members[running.start].is_simple(&self.locator) =>
-                {
-                    return Outcome::Rejected(running.start, own_error(failure, &failed_slots));
-                }
-                _ if !failed_slots.is_empty() => return Outcome::Failed(failed_slots),
-                _ => return batch.failed(),
             }
         }
     }
@@ -164,6 +167,22 @@ impl Coordinator {
 }
 
 impl Batch<'_> {
+    /// The outcome after an error, which may be that of one member.
+    fn outcome_of(
+        &self,
+        locator: &Locator,
+        (error, member): (AttemptError, Option<usize>),
+        failed_slots: BTreeSet<Slot>,
+    ) -> Outcome {
+        match member {
+            Some(at) if !self.members[at].is_simple(locator) => {
+                Outcome::Rejected(at, own_error(error, &failed_slots))
+            }
+            _ if !failed_slots.is_empty() => Outcome::Failed(failed_slots),
+            _ => self.failed(),
+        }
+    }
+
     /// The outcome with which all members run alone.
     pub(super) fn failed(&self) -> Outcome {
         Outcome::Failed(self.members.iter().flat_map(|it| it.slots()).collect())

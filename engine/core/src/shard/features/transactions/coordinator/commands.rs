@@ -7,15 +7,17 @@ mod deferred;
 mod sets;
 mod sort;
 mod strings;
+mod sweeps;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_command::blocking::{Blocking, encode_with_keys};
-use piccolo_command::combine::gathering::{self, CrossSlotStrategy};
+use piccolo_command::combine::gathering;
 use piccolo_command::combine::packed::TransferSize;
-use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan, MultiSet, SetCommand};
+use piccolo_command::cross_slot::{self, Copies, MultiSet};
 use piccolo_command::databases::CROSS_SLOT_ERROR;
+use piccolo_command::script::repetition::Certainty;
 use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
 use piccolo_command::spec::Flags;
 use piccolo_command::{Command, MEMBER_TOO_OLD_ERROR, Merge, Place};
@@ -26,17 +28,20 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_store::collection::{Kind, OwnedCollection};
 
+use super::attempt::guesses::ScriptKeys;
+use super::attempt::pass::{Mode, Pass};
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
 use super::values::{Lookup, MESSAGE_BYTES, NEW_KEY, Pages, Value, Values};
 use super::{Coordinator, values};
-use crate::shard::features::keyspace::cross_slot::cross_slot_task;
-use crate::shard::features::keyspace::gather::{self, Gathered, can_page, too_large};
+use crate::shard::features::keyspace::cross_slot::pop_task;
+use crate::shard::features::keyspace::gather::{self, can_page};
 use crate::shard::features::keyspace::split::Split;
-use crate::shard::features::keyspace::sweep::{Sweep, SweepKind};
 use crate::shard::features::pubsub::counting::count_subscribers;
-use crate::shard::features::transactions::dispatch::command_needs_coordinator;
-use crate::shard::protocol::failure::{Cause, Failure, Reason, into_reply};
+use crate::shard::features::transactions::command_plan::{
+    CallPlan, PagedPlan, TaskPlan, plan_call,
+};
+use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult, into_reply};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
@@ -55,12 +60,12 @@ const SCRIPT_DURATION_ERROR: &str = "LIMIT Script aborted: with keys in several 
 /// SCRIPT KILL spares younger scripts, of which any number may be suspended.
 const KILLABLE_AFTER: Duration = Duration::from_secs(1);
 
+/// The most CPU time of a run that may be repeated, and what each call adds to that.
+const REPEATED_TIME_MAX: Duration = Duration::from_millis(100);
+const REPEATED_TIME_PER_CALL: Duration = Duration::from_micros(50);
+
 /// After this many calls, it is worth finding out which replies a script ignores.
 const CALLS_BEFORE_DEFERRING: Threshold = Threshold { normal: 16, low: 1 };
-/// A script that has called SCAN this often is likely to scan all keys while it holds locks. Its
-/// further pages have at least [`LONG_SCAN_PAGE_KEYS`] keys, since COUNT is only a hint.
-const LONG_SCAN_CALLS_MIN: usize = 32;
-const LONG_SCAN_PAGE_KEYS: usize = 250;
 
 /// As in Redis, RENAME needs no free memory. But a larger value could overfill another node.
 const RENAMED_WHEN_FULL_BYTES_MAX: usize = 4 * TransferSize::MAX.bytes;
@@ -88,7 +93,10 @@ impl Call<'_> {
                 Ok(script) => script,
                 Err(text) => return Ok(error_reply(&text)),
             };
+        let keys = ScriptKeys::new(coordinator.hasher, coordinator.scripts.user_name(), args);
+        self.attempt.pass.set_script(Some(keys), args.len());
         let outcome = self.continue_script(&mut script, executed).await;
+        self.attempt.pass.set_script(None, 0);
         script.recycle();
         self.attempt.ignores_memory = false;
         outcome
@@ -106,7 +114,7 @@ impl Call<'_> {
         let (mut deferred, mut call_count, mut sweep_count) = (DeferredCalls::default(), 0, 0);
         loop {
             let ScriptCall { command, args, database, resp3, ignores_memory } =
-                match script.resume(reply.as_deref(), task::now().wall) {
+                match resume(&mut self.attempt.pass, script, reply.as_deref(), call_count)? {
                     ScriptProgress::Called(call) => call,
                     ScriptProgress::Aborted(error) => return Err(Failure::of_command(error).into()),
                     ScriptProgress::Finished(reply, published) => {
@@ -121,6 +129,7 @@ impl Call<'_> {
                 _ => {}
             }
             if command.messaging().is_some() {
+                self.attempt.switch_to_steps().await?;
                 self.attempt.begin_round().await?;
                 if !count_subscribers(script.subscribers_to_look_up()).await {
                     let cause = Cause::Refused(Reason::Unreachable);
@@ -137,6 +146,7 @@ impl Call<'_> {
             let attempt = &mut *self.attempt;
             call_count += 1;
             if call_count > CALLS_BEFORE_DEFERRING.get()
+                && attempt.pass.mode() != Mode::Guesses
                 && ignores_memory
                 && deferred::cannot_fail(command, &args)
                 && script.ignores_replies_of(command, &self.args)
@@ -152,7 +162,7 @@ impl Call<'_> {
             let mut call = Call { coordinator, attempt, command, args, database, format };
             reply = Some(if let Place::Sweep(sweep) = command.place {
                 sweep_count += 1;
-                call.sweep(sweep, sweep_count).await?
+                call.sweep_once(sweep, sweep_count).await?
             } else {
                 call.run().await?
             });
@@ -160,103 +170,101 @@ impl Call<'_> {
         Err(Cause::Command.with(SCRIPT_DURATION_ERROR).into())
     }
 
+    /// Runs a command on all slots, unless the member's last run has done so at the same point.
+    async fn sweep_once(&mut self, sweep: piccolo_command::Sweep, number: usize) -> Outcome {
+        let mut command = encode_command(&self.args.iter().collect::<Vec<_>>());
+        command.extend([self.database.number(), self.format.resp3.into()]);
+        let reply = if let Some(reply) = self.attempt.pass.recall_listing(&command) {
+            reply
+        } else {
+            self.attempt.make_exact().await?;
+            self.sweep(sweep, number).await?
+        };
+        self.attempt.pass.add_listing(command, &reply);
+        Ok(reply)
+    }
+
     /// Runs any other command.
     pub(super) async fn run(&mut self) -> Outcome {
+        self.run_as(self.plan(false)).await
+    }
+
+    /// A command `is_alone` outside MULTI and scripts.
+    pub(super) fn plan(&self, is_alone: bool) -> CallPlan {
+        let Self { command, ref args, database, .. } = *self;
+        with_shard(|shard| plan_call(&shard.env.context, (command, args), database, is_alone))
+    }
+
+    pub(super) async fn run_as(&mut self, plan: CallPlan) -> Outcome {
         let Self { coordinator, command, args, database, .. } = *self;
         // An old leader would call a script's new command malformed.
         if command.needs_upgrade(&args, with_shard(|it| it.env.context.members.lacking(SUPPORTED)))
         {
             return Ok(error_reply(MEMBER_TOO_OLD_ERROR));
         }
-        let mut slots =
-            command.keys(&args).map(|index| coordinator.locator.slot(database, args.get(index)));
-        let has_pattern_in_other_slot =
-            cross_slot::sorts_across_slots(&coordinator.locator, command, &args, database);
-        if let Some(slot) = slots.next()
-            && slots.all(|other| other == slot)
-            && !has_pattern_in_other_slot
-        {
-            let words: Vec<&[u8]> = args.iter().collect();
-            let request = self.request(slot, encode_command(&words));
-            return Ok(self.run_all(vec![request]).await?.swap_remove(0));
-        }
-        match (command.place, command.cross_slot()) {
-            (Place::Sweep(sweep), _) => self.sweep(sweep, 0).await,
-            (Place::Split(_, merge), _) => self.run_split(command, merge).await,
-            (_, Some(CrossSlotPlan::Rename { replaces })) => self.rename(replaces).await,
-            (_, Some(CrossSlotPlan::Copy)) => self.copy().await,
-            (_, Some(CrossSlotPlan::MoveElement)) => self.move_element().await,
-            (_, Some(CrossSlotPlan::MoveMember)) => self.move_member().await,
-            (_, Some(CrossSlotPlan::SetIfNoneExist)) => self.set_if_none_exist().await,
-            (_, Some(CrossSlotPlan::SetMany)) => self.set_many().await,
-            (_, Some(CrossSlotPlan::ReadCopies)) => self.read_copies().await,
-            (_, Some(CrossSlotPlan::ReadStreams)) => self.read_streams().await,
-            (_, Some(CrossSlotPlan::Bitop)) => self.bitop().await,
-            (_, Some(CrossSlotPlan::MergeHyperLogLogs)) => self.merge_hyperloglogs().await,
-            _ if command.is_all_or_nothing() => self.write_all_or_nothing().await,
-            _ if has_pattern_in_other_slot => self.sort(Lookup::Counted).await,
-            _ => match CrossSlotStrategy::of(command) {
-                None => Ok(error_reply(CROSS_SLOT_ERROR)),
-                Some(CrossSlotStrategy::Gathered) => self.combine().await,
-                Some(how) => {
-                    let locator = coordinator.locator.clone();
-                    let task = cross_slot_task(command, how, locator, database, &args);
-                    self.run_task(task, RunMode::Keep).await
-                }
-            },
+        match plan {
+            CallPlan::InSlot(slot) => {
+                let words: Vec<&[u8]> = args.iter().collect();
+                let request = self.request(slot, encode_command(&words));
+                Ok(self.run_all(vec![request]).await?.swap_remove(0))
+            }
+            CallPlan::Task(TaskPlan::Sweep(sweep)) => self.sweep_once(sweep, 0).await,
+            CallPlan::Task(TaskPlan::Split(merge)) => self.run_split(command, merge).await,
+            CallPlan::Task(TaskPlan::Gather) => self.gather().await,
+            CallPlan::Task(TaskPlan::KeyByKey) => {
+                let task = pop_task(command, coordinator.locator.clone(), database, &args);
+                self.run_task(task, RunMode::Keep).await.map(into_reply)
+            }
+            CallPlan::Task(TaskPlan::Refuse) => Ok(error_reply(CROSS_SLOT_ERROR)),
+            CallPlan::Paged(plan) => self.combine_in_pages(plan, Lookup::Counted).await,
+            CallPlan::PagedAfterGathering(plan) => {
+                self.combine_in_pages(plan, Lookup::Uncounted).await
+            }
+            CallPlan::AllOrNothing => self.write_all_or_nothing().await,
+            CallPlan::Rename { replaces } => self.rename(replaces).await,
+            CallPlan::Copy => self.copy().await,
+            CallPlan::MoveElement => self.move_element().await,
+            CallPlan::MoveMember => self.move_member().await,
+            CallPlan::SetIfNoneExist => self.set_if_none_exist().await,
+            CallPlan::SetMany => self.set_many().await,
+            CallPlan::ReadCopies => self.read_copies().await,
+            CallPlan::ReadStreams => self.read_streams().await,
+            CallPlan::Bitop => self.bitop().await,
+            CallPlan::MergeHyperLogLogs => self.merge_hyperloglogs().await,
         }
     }
 
-    /// Runs a command that combines collections. One with a single source first tries to compute
-    /// its result in that source's slot.
-    async fn combine(&mut self) -> Outcome {
+    /// Gathers a command's sources in one slot, or else reads them in pages.
+    async fn gather(&mut self) -> Outcome {
         let Self { coordinator, command, args, database, .. } = *self;
-        if let Some(set) = SetCommand::parse(command, &args).filter(|_| can_page()) {
-            return self.combine_sets(&set, Lookup::Counted).await;
-        }
         let (locator, kept) = (coordinator.locator.clone(), args.owned(&Lender::default()));
         let task = Task::new(OnDisconnect::Continue, async move {
-            Ok(match gather::run(command, &locator, database, kept.args()).await? {
-                Gathered::Reply(reply) => reply,
-                // No reply is empty.
-                Gathered::NeedsCoordinator => Vec::new(),
-            })
+            gather::run(command, &locator, database, kept.args()).await
         });
-        let reply = self.run_task(task, RunMode::Keep).await?;
-        if reply.is_empty() { self.combine_in_pages().await } else { Ok(reply) }
+        match self.run_task(task, RunMode::Keep).await? {
+            Err(Failure { cause: Cause::Refused(Reason::NeedsPages), .. }) if can_page() => {
+                self.combine_in_pages(PagedPlan::of(command, &args), Lookup::Uncounted).await
+            }
+            result => Ok(into_reply(result)),
+        }
     }
 
-    /// Whether this command, outside MULTI and scripts, gets a coordinator only from [`gather`].
-    pub(super) fn is_gathered_first(&self) -> bool {
-        let Self { command, ref args, database, .. } = *self;
-        CrossSlotStrategy::of(command) == Some(CrossSlotStrategy::Gathered)
-            && can_page()
-            && !with_shard(|shard| {
-                command_needs_coordinator(&shard.env.context, (command, args), database, false)
-            })
-    }
-
-    /// Runs a command for which gathering has ended with [`Gathered::NeedsCoordinator`].
-    pub(super) async fn combine_in_pages(&mut self) -> Outcome {
-        if !can_page() {
-            Ok(too_large().reply)
-        } else if let Some(set) = SetCommand::parse(self.command, &self.args) {
-            self.combine_sets(&set, Lookup::Uncounted).await
-        } else if self.command.cross_slot() == Some(CrossSlotPlan::Sort) {
-            self.sort(Lookup::Uncounted).await
-        } else {
-            self.store_large_selection().await
+    async fn combine_in_pages(&mut self, plan: PagedPlan, lookup: Lookup) -> Outcome {
+        match plan {
+            PagedPlan::Sets(set) => self.combine_sets(&set, lookup).await,
+            PagedPlan::Sort => self.sort(lookup).await,
+            PagedPlan::Selection => self.store_large_selection(lookup).await,
         }
     }
 
     /// Runs ZRANGESTORE or a geo search whose result is too large for one message.
-    async fn store_large_selection(&mut self) -> Outcome {
+    async fn store_large_selection(&mut self, lookup: Lookup) -> Outcome {
         Path::LargeSelection.count();
         let Self { command, args, .. } = *self;
         let destination = gathering::destination(command, &args);
         let sources = command.keys(&args).filter(|index| Some(*index) != destination);
         let keys: Vec<_> = sources.map(|index| args.get(index)).collect();
-        let sources = self.values().open(&keys, 0, Lookup::Uncounted).await?;
+        let sources = self.values().open(&keys, 0, lookup).await?;
         // A geo search may start from a member, so only the real source shows its errors.
         let is_search = command.name.starts_with("geo") && sources[0].holds(Kind::SortedSet);
         if let Some(error) = self.find_error(&sources).filter(|_| !is_search) {
@@ -282,34 +290,18 @@ impl Call<'_> {
         Ok(count_reply(result.read().len()))
     }
 
-    /// Runs a command on all slots. A script numbers such calls.
-    async fn sweep(&mut self, sweep: piccolo_command::Sweep, number: usize) -> Outcome {
-        let mut kind = match self.coordinator.sweeps.kind(sweep, &self.args) {
-            Ok(kind) => kind,
-            Err(text) => return Ok(error_reply(text)),
-        };
-        match &mut kind {
-            SweepKind::Scan(scan) if number > LONG_SCAN_CALLS_MIN => {
-                scan.keys_wanted = scan.keys_wanted.max(LONG_SCAN_PAGE_KEYS);
-            }
-            SweepKind::RandomKey { seed } => {
-                *seed ^= self.coordinator.hasher.hash(&number.to_le_bytes());
-            }
-            _ => {}
-        }
-        let sweep = Sweep::new(kind, &self.coordinator.locator, self.database, None);
-        let mode = if sweep.writes() { RunMode::Keep } else { RunMode::Unlocked };
-        self.run_task(sweep.into_task(), mode).await
-    }
-
     /// Runs a task whose requests become steps of the attempt.
-    async fn run_task(&mut self, mut task: Task, mode: RunMode) -> Outcome {
+    async fn run_task(
+        &mut self,
+        mut task: Task,
+        mode: RunMode,
+    ) -> Result<ReplyResult, AttemptError> {
         let mut events = Vec::new();
         loop {
             let Progress { requests, reply, .. } =
                 task.resume(events, task::now(), self.format.resp3);
             if let Some(result) = reply {
-                return Ok(into_reply(result));
+                return Ok(result);
             }
             events = if requests.is_empty() {
                 wait::for_next_turn().await;
@@ -329,7 +321,7 @@ impl Call<'_> {
         let locator = self.coordinator.locator.clone();
         let split =
             Split::new(command, merge, locator, self.database, &self.args, &lender, bytes_max);
-        self.run_task(split.into_task(), RunMode::Keep).await
+        self.run_task(split.into_task(), RunMode::Keep).await.map(into_reply)
     }
 
     /// Runs RENAME across slots; without `replaces`, RENAMENX.
@@ -551,7 +543,7 @@ impl Call<'_> {
 
     /// An empty scratch keyspace, for local copies of keys from several slots.
     fn empty_copies(&self) -> Copies {
-        Copies::new(self.coordinator.hasher)
+        Copies::with_settings(self.coordinator.hasher, &self.coordinator.command_settings)
     }
 
     /// Runs this command locally on copied keys, and returns its reply. No slot is changed.
@@ -616,6 +608,27 @@ impl Call<'_> {
     fn request(&self, slot: Slot, body: Vec<u8>) -> SlotRequest<'static> {
         SlotRequest::command(slot, self.database, false, body.into())
     }
+}
+
+/// Continues a script after `call_count` calls. One that is too slow to repeat, or does what cannot
+/// be repeated, gets no more guesses.
+fn resume(
+    pass: &mut Pass,
+    script: &mut CrossSlotScript,
+    reply: Option<&[u8]>,
+    call_count: usize,
+) -> Result<ScriptProgress, AttemptError> {
+    let (certainty, member) = (pass.certainty(), pass.member());
+    let progress = script.resume_as(certainty, &mut member.repetition, reply, task::now().wall);
+    let time_max = REPEATED_TIME_MAX + REPEATED_TIME_PER_CALL * call_count as u32;
+    let is_slow = member.repetition.duration > time_max
+        && matches!(progress, Some(ScriptProgress::Called(_)));
+    if certainty == Certainty::Exact && (is_slow || progress.is_none()) {
+        member.mode = Mode::Waits;
+    }
+    progress
+        .filter(|_| !is_slow || certainty != Certainty::Guessed)
+        .ok_or(AttemptError::Interrupted)
 }
 
 fn count_reply(count: usize) -> Vec<u8> {

@@ -41,9 +41,11 @@ impl Executed {
         self.replies.push(reply);
     }
 
-    /// Appends what the next members of a batch have produced. Only their scripts publish, so no
-    /// message has a reply.
-    pub(super) fn append(&mut self, later: Self) {
+    /// Appends what the next member of a batch has produced.
+    pub(super) fn append(&mut self, mut later: Self) {
+        for index in later.messages.iter_mut().filter_map(|it| it.reply_index.as_mut()) {
+            *index += self.replies.len();
+        }
         self.reply_bytes += later.reply_bytes;
         self.replies.extend(later.replies);
         self.messages.extend(later.messages);

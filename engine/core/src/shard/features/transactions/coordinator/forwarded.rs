@@ -171,15 +171,25 @@ pub(super) async fn renew_own_request() {
 pub(super) async fn queue_here(
     &Deadlines { commit, origin, .. }: &Deadlines,
     (slot, database): (Slot, Database),
-    Commands { kind, format, body, .. }: Commands<'_>,
+    Commands { kind, format, body, condition }: Commands<'_>,
 ) -> ReplyResult {
     Path::ForwardedToBatch.count();
     let (deadline, resp3, body) = (call::extended(commit), format.resp3, body.to_vec());
     call::own_shard(|requester| {
         with_shard(|shard| {
             let source = shard.env.request_source();
-            let arrival =
-                Arrival { slot, database, source, deadline, requester, origin, kind, resp3, body };
+            let arrival = Arrival {
+                slot,
+                database,
+                source,
+                deadline,
+                requester,
+                origin,
+                kind,
+                resp3,
+                body,
+                condition,
+            };
             shard.slots.submissions.push(shard.env, arrival);
             shard.deliver_same_shard_answers();
         });

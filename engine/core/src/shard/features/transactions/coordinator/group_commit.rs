@@ -24,12 +24,7 @@ use crate::simulation::Path;
 #[cold]
 pub(super) fn start(connections: &mut Connections, slot: Slot) {
     connections.task_queue.spawn(move || async move {
-        let mut runner = Runner {
-            slot,
-            leads_slot: true,
-            members_max: BATCH_MEMBERS_MAX,
-            awaited_slots: BTreeSet::new(),
-        };
+        let mut runner = Runner { slot, leads_slot: true, members_max: BATCH_MEMBERS_MAX };
         while with_queues(|queues, _| queues.count(slot)) > 0 {
             runner.run_batch().await;
         }
@@ -44,7 +39,6 @@ struct Runner {
     leads_slot: bool,
     /// Members that were rolled back form a batch of their own, so that none runs many times.
     members_max: usize,
-    awaited_slots: BTreeSet<Slot>,
 }
 
 impl Runner {
@@ -68,13 +62,14 @@ impl Runner {
             deadline: submissions.iter().map(|it| it.deadline).min(),
             origins: submissions.iter().filter_map(|it| it.origin).collect(),
             locked: locked.ok(),
-            awaited_slots: std::mem::take(&mut self.awaited_slots),
             ..Batch::default()
         };
         let outcome =
             if can_run { coordinator.execute_batch(&mut batch).await } else { batch.failed() };
-        if let Outcome::Rejected(at @ 1.., _) = outcome {
-            self.members_max = at;
+        match &outcome {
+            Outcome::Rejected(at @ 1.., _) => self.members_max = *at,
+            Outcome::Committed(replies) => advance_sequences(&submissions[..replies.len()]),
+            _ => {}
         }
         let mut is_answered = with_queues(|queues, env| match &outcome {
             Outcome::Committed(replies) => {
@@ -86,7 +81,6 @@ impl Runner {
         .into_iter();
         let still_locked =
             slot_to_await(&batch, slot).filter(|_| matches!(outcome, Outcome::Committed(_)));
-        self.awaited_slots = batch.awaited_slots;
         let others = submissions.into_iter().filter(|_| is_answered.next() != Some(true)).collect();
         with_queues(|queues, _| queues.put_back(slot, others));
         if let Some(slot) = still_locked
@@ -125,6 +119,19 @@ impl Runner {
     }
 }
 
+/// Lets the transactions run that follow these committed ones.
+fn advance_sequences(committed: &[Submission]) {
+    with_shard(|it| {
+        let (sequences, now) = (&mut it.slots.sequences, it.env.context.now.moment);
+        for submission in committed {
+            // A sequence may have expired during the batch.
+            if let Some(position) = submission.position.filter(|at| sequences.is_next(*at)) {
+                sequences.on_executed(position, now, submission.deadline);
+            }
+        }
+    });
+}
+
 /// Begins an attempt, and waits until it has locked the slot.
 async fn lock(coordinator: &Coordinator, slot: Slot) -> Result<Attempt, AttemptError> {
     let mut attempt = Attempt::new(coordinator.ids.next());
@@ -137,15 +144,16 @@ async fn lock(coordinator: &Coordinator, slot: Slot) -> Result<Attempt, AttemptE
     Err(error)
 }
 
-/// A slot of this node that stays locked until the batch is durable, unless `own` is one. If the
-/// next batch formed earlier, it would wait there anyway, and this batch's clients would miss it.
+/// A slot that stays locked until the batch is durable, unless `own` is one. If the next batch
+/// formed earlier, it would wait there anyway, and this batch's clients would miss it.
 fn slot_to_await(batch: &Batch<'_>, own: Slot) -> Option<Slot> {
     if batch.written_slots.contains(&own) {
         return None;
     }
     let is_local =
         |slot| with_shard(|it| leader_of(it.slots, &it.env.context, slot) == it.env.context.me);
-    shared_slots(batch).find(|slot| batch.written_slots.contains(slot) && is_local(*slot))
+    let written = shared_slots(batch).filter(|slot| batch.written_slots.contains(slot));
+    written.min_by_key(|slot| !is_local(*slot))
 }
 
 /// Answers the members that a failure concerns, and returns for each whether it does.
@@ -171,7 +179,7 @@ fn on_failed(env: &mut ShardEnv, submissions: &[Submission], outcome: &Outcome) 
 }
 
 /// Takes the oldest transaction, and the next ones that can share its batch. They may overtake the
-/// others, since a connection submits one transaction at a time.
+/// others, except those of their own sequence.
 fn take_batch(
     queues: &mut Queues,
     (slots, env): (&mut Slots, &mut ShardEnv),
@@ -180,9 +188,15 @@ fn take_batch(
 ) -> Vec<Submission> {
     let (mut taken, mut postponed) = (Vec::<Submission>::new(), Vec::new());
     let (mut bytes, mut written) = (0, BTreeSet::new());
+    // The next index of each sequence, and whether the previous transaction is in this batch.
+    let mut sequences = BTreeMap::new();
     for _ in 0..members_max {
         let Some(next) = queues.take(env, slot) else { break };
-        if next.origin.is_some_and(|it| !slots.is_awaited(&env.context, &it)) {
+        let previous = next.position.and_then(|it| sequences.get(&it.id).copied());
+        let is_in_order = next.position.is_none_or(|it| {
+            previous.map_or_else(|| slots.sequences.is_next(it), |(index, _)| index == it.index)
+        });
+        if !is_in_order || next.origin.is_some_and(|it| !slots.is_awaited(&env.context, &it)) {
             next.send_back(env);
             continue;
         }
@@ -190,8 +204,12 @@ fn take_batch(
             (first.database, first.resp3) == (next.database, next.resp3)
                 && bytes + next.bytes <= BATCH_BYTES_MAX
         });
-        // The watched keys of a round are checked before its first member runs.
-        if !fits || next.member.watched.iter().any(|key| written.contains(&key.slot)) {
+        // A slot checks a watched key against its committed state.
+        let is_taken = fits
+            && !next.member.watched.iter().any(|key| written.contains(&key.slot))
+            && previous.is_none_or(|(_, is_taken)| is_taken);
+        sequences.extend(next.position.map(|it| (it.id, (it.index + 1, is_taken))));
+        if !is_taken {
             postponed.push(next);
             continue;
         }

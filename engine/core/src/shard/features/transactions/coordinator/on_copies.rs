@@ -65,11 +65,11 @@ impl<'a> Plan<'a> {
         else {
             return Ok(None);
         };
-        let mut copies = Copies::new(coordinator.hasher);
+        let mut copies = Copies::with_settings(coordinator.hasher, &coordinator.command_settings);
         for (key, dump) in &dumps {
             copies.insert(key, dump);
         }
-        copies.begin_transaction(attempt.time(), coordinator.value_bytes_max);
+        copies.begin_transaction_at(attempt.time());
         if coordinator.event_classes.publishes() {
             copies.collect_events(coordinator.event_classes);
         }

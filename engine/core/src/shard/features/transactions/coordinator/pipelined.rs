@@ -1,19 +1,20 @@
 //! Runs the members that a connection has [pipelined](super::super::pipeline), in their order.
 //!
 //! Transactions in several slots commit as one [batch](super::batch). Members in one slot are sent
-//! at once as a *sequence* of separate requests, which needs no locks.
+//! at once as a *sequence* of separate requests, which needs no locks. Other members are submitted
+//! to one leader as a sequence.
 
 use std::collections::{BTreeSet, VecDeque};
 
+use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::Slot;
 
 use super::batch::{Batch, Outcome};
-use super::{Coordinator, Program, command_request};
+use super::{Coordinator, Program, all_support};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::session::Pause;
 use crate::shard::context::settings::PipelineOrder;
 use crate::shard::features::transactions::dispatch::coordinator;
-use crate::shard::features::transactions::exec::unit_request;
 use crate::shard::features::transactions::member::{BATCH_MEMBERS_MAX, Member};
 use crate::shard::features::transactions::pipeline::PipelinedMember;
 use crate::shard::features::transactions::plan::{EarlierAttempts, PipelinePlan, plan_pipeline};
@@ -72,7 +73,11 @@ impl Runner {
             // The rest of the input may have more members.
             wait::for_next_turn().await;
         }
+        let is_refilled = self.members.is_empty();
         let coordinator = with_shard(|shard| self.refill(shard))?;
+        if is_refilled {
+            self.mark_leaving_scripts(|it| coordinator.hot_slot_of_script(it).is_some());
+        }
         let writes = || self.members.iter().any(|it| is_write_for_pause(&it.member));
         let pause = with_clients(|clients, _, _| clients.backpressure.pause);
         if let Some(pause) = pause.filter(|it| it.covers(writes())) {
@@ -83,10 +88,8 @@ impl Runner {
             match self.plan() {
                 PipelinePlan::Batch(count) => self.run_batch(&coordinator, count).await,
                 PipelinePlan::Sequence(slot) => self.run_sequence(&coordinator, slot).await,
-                PipelinePlan::Coordinator => {
-                    let first = self.members.pop_front()?;
-                    self.run_across_slots(&coordinator, &first).await;
-                }
+                PipelinePlan::AtLeader(count) => self.run_at_leader(&coordinator, count).await,
+                PipelinePlan::Coordinator => self.run_first_alone(&coordinator).await,
             }
         }
         if std::mem::take(&mut self.has_unserved_member) {
@@ -141,9 +144,12 @@ impl Runner {
 
     async fn run_batch(&mut self, coordinator: &Coordinator, count: usize) {
         let members: Vec<_> = self.members.iter().take(count).map(|it| &it.member).collect();
-        let count_across_slots = members.iter().filter(|it| it.slot().is_none()).count() as u64;
         let mut batch = Batch { members, ..Batch::default() };
-        let replies: Vec<_> = match coordinator.execute_batch(&mut batch).await {
+        let outcome = coordinator.execute_batch(&mut batch).await;
+        let count = batch.members.len();
+        let count_across_slots =
+            batch.members.iter().filter(|it| it.slot().is_none()).count() as u64;
+        let replies: Vec<_> = match outcome {
             Outcome::Failed(slots) => return self.failed_slots.extend(slots),
             Outcome::Rejected(at, _) => return self.failed_slots.extend(batch.members[at].slots()),
             Outcome::Committed(replies) => {
@@ -165,55 +171,109 @@ impl Runner {
         }
     }
 
-    /// Sends the first members in `slot` at once, and keeps those that its leader has skipped. A
-    /// member that only reads ends a sequence, since the forwarder may repeat it.
+    /// Sends the first members in `slot` at once.
     async fn run_sequence(&mut self, coordinator: &Coordinator, slot: Slot) {
-        let members = self.members.iter().map(|it| &it.member).take(self.sequence_members_max);
-        let mut in_slot = members.take_while(|it| it.slot() == Some(slot));
-        let count = in_slot.clone().count();
-        let count = in_slot.position(|it| !it.writes()).map_or(count, |at| at + 1);
-        let (sent, id) = (self.take_first(count), coordinator.ids.next());
-        call::send((0..).zip(&sent).map(|(index, PipelinedMember { member, .. })| {
-            let request = match member.script() {
-                Some(script) => command_request(script, slot),
-                None => unit_request(slot, member.watched.iter(), member.commands.iter()),
-            };
-            let position = SequencePosition { id, index, count: count as u32 };
-            let step = Step::try_if(Condition::InSequence(position), &request, coordinator.resp3);
-            SlotRequest { task_part_id: index, ..step }
-        }));
-        let (mut unanswered, mut restarted) =
-            (sent.into_iter().map(Some).collect::<Vec<_>>(), None);
-        let mut answered_count = 0;
-        while let Some((index, answer)) = call::next_answer().await {
+        let count = self.sequence_length(self.sequence_members_max, |it| it.slot() == Some(slot));
+        let step = |it: &Program<'_>, condition| {
+            Step::try_if(condition, &it.request(slot), coordinator.resp3)
+        };
+        let mut has_left_slot = false;
+        let result_of = |_: &Program<'_>, answer: ReplyResult| {
             let instead = answer.as_deref().ok().and_then(StepAnswer::in_place_of);
-            let member =
-                unanswered[index as usize].take_if(|_| instead != Some(StepAnswer::Skipped));
-            if instead == Some(StepAnswer::NeedsOtherSlots) {
-                restarted = member;
-            } else if let Some(member) = member {
-                self.reply(&member, &answer);
-                answered_count += 1;
-            }
-        }
+            has_left_slot |= instead == Some(StepAnswer::NeedsOtherSlots);
+            instead.is_none().then_some(answer)
+        };
+        let members_max = self.sequence_members_max;
+        let answered_count = self.send_sequence(coordinator, count, step, result_of).await;
         coordinator.gauges.sequences.count(Path::PipelineSequence, answered_count);
-        let base = if answered_count < count { answered_count } else { self.sequence_members_max };
-        self.sequence_members_max = (2 * base).clamp(1, BATCH_MEMBERS_MAX);
-        unanswered.into_iter().flatten().rev().for_each(|it| self.members.push_front(it));
-        if let Some(member) = restarted {
-            self.run_across_slots(coordinator, &member).await;
+        if has_left_slot {
+            // The next calls of that script probably leave their slot too.
+            self.members[0].member.leaves_slot = true;
+            let script = coordinator.hash_of_script(&Program::of(&self.members[0].member));
+            if answered_count == 0 && all_support(RELEASE_0_6) {
+                self.mark_leaving_scripts(|it| coordinator.hash_of_script(it) == script);
+                let leaving = self.members.iter().take_while(|it| it.member.leaves_slot);
+                self.sequence_members_max = members_max.min(leaving.count());
+            }
         }
     }
 
-    async fn run_across_slots(&mut self, coordinator: &Coordinator, one: &PipelinedMember) {
+    fn mark_leaving_scripts(&mut self, leaves_slot: impl Fn(&Program<'_>) -> bool) {
+        for PipelinedMember { member, .. } in &mut self.members {
+            member.leaves_slot |= member.script().is_some() && leaves_slot(&Program::of(member));
+        }
+    }
+
+    /// Submits up to `count` of the first members at once.
+    async fn run_at_leader(&mut self, coordinator: &Coordinator, count: usize) {
+        let count = count.min(self.sequence_members_max.max(2));
+        let count = self.sequence_length(count, |it| coordinator.may_join_batch(&Program::of(it)));
+        if count < 2 {
+            return self.run_first_alone(coordinator).await;
+        }
+        Path::PipelineAtLeader.count();
+        let slot =
+            coordinator.slot_for_sequence(&[0, 1].map(|at| Program::of(&self.members[at].member)));
+        let step = |it: &Program<'_>, condition| coordinator.submit_step(slot, it, condition);
+        let result_of = |program: &Program<'_>, answer| {
+            Some(coordinator.on_submitted(slot, program, answer)?.and_then(|it| program.reply(it)))
+        };
+        let scripts = &coordinator.gauges.submitted_scripts;
+        scripts.add(1);
+        let answered_count = self.send_sequence(coordinator, count, step, result_of).await;
+        scripts.set(scripts.get() - 1);
+        if answered_count == 0 {
+            self.run_first_alone(coordinator).await;
+        }
+    }
+
+    /// How many of the first members form a sequence. One that only reads ends it, since the
+    /// forwarder may repeat that member.
+    fn sequence_length(&self, count_max: usize, can_join: impl Fn(&Member) -> bool) -> usize {
+        let members = self.members.iter().map(|it| &it.member).take(count_max);
+        let count_max =
+            members.clone().position(|it| !it.writes()).map_or(members.len(), |at| at + 1);
+        members.take(count_max).take_while(|it| can_join(it)).count()
+    }
+
+    /// Sends the first members at once, and keeps those without a result, which have not run.
+    /// Returns the number of the others.
+    async fn send_sequence(
+        &mut self,
+        coordinator: &Coordinator,
+        count: usize,
+        step: impl Fn(&Program<'_>, Condition) -> SlotRequest<'static>,
+        mut result_of: impl FnMut(&Program<'_>, ReplyResult) -> Option<ReplyResult>,
+    ) -> usize {
+        let (sent, id) = (self.take_first(count), coordinator.ids.next());
+        call::send((0..).zip(&sent).map(|(index, it)| {
+            let position = SequencePosition { id, index, count: count as u32 };
+            let step = step(&Program::of(&it.member), Condition::InSequence(position));
+            SlotRequest { task_part_id: index, ..step }
+        }));
+        let mut answered = BTreeSet::new();
+        while let Some((index, answer)) = call::next_answer().await {
+            let one = &sent[index as usize];
+            if let Some(result) = result_of(&Program::of(&one.member), answer) {
+                self.reply(one, &result);
+                answered.insert(index as usize);
+            }
+        }
+        let base = if answered.len() < count { answered.len() } else { self.sequence_members_max };
+        self.sequence_members_max = (2 * base).clamp(1, BATCH_MEMBERS_MAX);
+        let unanswered = sent.into_iter().enumerate().filter(|(at, _)| !answered.contains(at));
+        unanswered.rev().for_each(|(_, it)| self.members.push_front(it));
+        answered.len()
+    }
+
+    async fn run_first_alone(&mut self, coordinator: &Coordinator) {
+        let Some(first) = self.members.pop_front() else { return };
         Path::PipelineMemberAlone.count();
-        let (commands, is_exec) =
-            (one.member.commands.iter().collect(), one.member.script().is_none());
-        let program = Program { commands, watched: &[], is_exec };
+        let program = Program::of(&first.member);
         let earlier = EarlierAttempts { has_left_slot: true, ..EarlierAttempts::default() };
         let result = coordinator.execute(&program, earlier).await.and_then(|it| program.reply(it));
         wait::for_spawned_tasks().await;
-        self.reply(one, &result);
+        self.reply(&first, &result);
     }
 
     fn take_first(&mut self, count: usize) -> Vec<PipelinedMember> {

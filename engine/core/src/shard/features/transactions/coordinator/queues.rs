@@ -24,7 +24,7 @@ use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::mesh::work::{PeerWrite, Requester, RequestingShard};
 use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
 use crate::shard::protocol::failure::{Cause, Failure, Reason};
-use crate::shard::protocol::step::{StepAnswer, Submitted};
+use crate::shard::protocol::step::{Condition, SequencePosition, StepAnswer, Submitted};
 use crate::shard::runtime::task_runner::with_clients;
 
 /// The most transactions that wait for one slot: eight full batches. Without a limit, an overloaded
@@ -45,6 +45,8 @@ pub(crate) struct Submission {
     pub(crate) database: Database,
     pub(crate) resp3: bool,
     pub(crate) member: Member,
+    /// Its place among the transactions that its client has pipelined.
+    pub(super) position: Option<SequencePosition>,
     /// The slots of the keys that it names.
     pub(crate) slots: Vec<Slot>,
     /// The length of its request.
@@ -93,14 +95,27 @@ impl Queues {
         &mut self,
         connections: &mut Connections,
         (replicas, env): (&Replicas, &mut ShardEnv),
-        Arrival { slot, database, source, deadline, requester, origin, kind, resp3, body }: Arrival,
+        Arrival {
+            slot,
+            database,
+            source,
+            deadline,
+            requester,
+            origin,
+            kind,
+            resp3,
+            body,
+            condition,
+        }: Arrival,
     ) {
         let context = &env.context;
         let Some(member) = Member::decode(&context.locator, database, kind, &body) else {
             return env.reply(requester, MALFORMED_REQUEST);
         };
         let slots = known_slots(&context.locator, member.commands.iter(), &member.watched);
+        let position = if let Condition::InSequence(at) = condition { Some(at) } else { None };
         let is_forwarded = requester.is_remote()
+            && position.is_none()
             && context.members.supports(RELEASE_0_5)
             && common_leader(replicas, &slots) == Some(context.me);
         let (now, bytes) = (context.now.moment, body.len());
@@ -113,6 +128,7 @@ impl Queues {
             database,
             resp3,
             member,
+            position,
             slots,
             bytes,
             deadline,
@@ -130,7 +146,9 @@ impl Queues {
         if submission.member.bytes() > MEMBER_BYTES_MAX {
             return submission.send_back(env);
         }
-        let slots = submission.slots.iter().chain([&submission.slot]);
+        // A sequence stays in one queue.
+        let slots = submission.slots.iter().filter(|_| submission.position.is_none());
+        let slots = slots.chain([&submission.slot]);
         let queues = slots.filter_map(|slot| self.queue_by_slot.get(slot));
         let lowest = queues.filter(|(_, until)| env.context.now.moment < *until).min();
         let slot = lowest.map_or(submission.slot, |(queue, _)| *queue);

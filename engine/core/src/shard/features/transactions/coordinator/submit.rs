@@ -5,21 +5,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use piccolo_schema::features::{RELEASE_0_5, TRANSACTION_BATCHES};
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6, TRANSACTION_BATCHES};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::hashtag;
-use piccolo_schema::link::RequestKind;
 use piccolo_schema::time::Moment;
 
 use super::forwarded::{common_leader, queue_here};
-use super::{Coordinator, Program, all_support, split_exec_reply};
+use super::{Coordinator, Program, all_support, is_publish, split_exec_reply};
 use crate::shard::clients::Clients;
-use crate::shard::features::transactions::exec::unit_request;
 use crate::shard::features::transactions::member::{
     MEMBER_BYTES_MAX, can_be_submitted, known_slots, qualifies, size,
 };
 use crate::shard::protocol::SlotRequest;
-use crate::shard::protocol::failure::{Cause, Failure, Reason};
+use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult};
 use crate::shard::protocol::step::{Commands, Condition, ReplyFormat, Step, StepAnswer, Submitted};
 use crate::shard::runtime::task_runner::with_clients;
 use crate::shard::runtime::{call, task};
@@ -72,6 +70,7 @@ impl Coordinator {
         let is_current = all_support(RELEASE_0_5);
         let is_understood = if is_current {
             can_be_submitted(commands.clone(), watched)
+                && (all_support(RELEASE_0_6) || !commands.clone().any(is_publish))
         } else {
             qualifies(&self.locator, commands.clone(), watched)
         };
@@ -87,6 +86,23 @@ impl Coordinator {
             let forwards = is_led_by_peer && is_current && !self.is_forwarded();
             forwards.then(|| known.first().copied().unwrap_or_default())
         })
+    }
+
+    /// Whether a pipelined member may join the batch of a leader.
+    pub(super) fn may_join_batch(&self, program: &Program<'_>) -> bool {
+        program.script().is_none() || !self.must_keep_scripts() && !self.is_slow(program)
+    }
+
+    /// The slot whose leader should run a sequence that starts with these programs: a hot one, or
+    /// else the lowest that both use.
+    pub(super) fn slot_for_sequence(&self, programs: &[Program<'_>; 2]) -> Slot {
+        let [first, second] = programs
+            .each_ref()
+            .map(|it| known_slots(&self.locator, it.commands.iter().copied(), &[]));
+        let second = BTreeSet::from_iter(second);
+        self.hot_slot(&programs[0], &first, &BTreeSet::new())
+            .or_else(|| first.into_iter().min_by_key(|slot| (!second.contains(slot), *slot)))
+            .unwrap_or_default()
     }
 
     /// MONITOR shows a script's calls only at the node that runs it. And another node may allow
@@ -131,7 +147,7 @@ impl Coordinator {
     }
 
     /// Identifies the script or function, if the program is only that.
-    fn hash_of_script(&self, program: &Program<'_>) -> Option<u64> {
+    pub(super) fn hash_of_script(&self, program: &Program<'_>) -> Option<u64> {
         if program.has_several_parts() { None } else { self.hash_of_scripts(program) }
     }
 
@@ -203,19 +219,46 @@ impl Coordinator {
         slot: Slot,
         program: &Program<'_>,
     ) -> Option<Result<Vec<Vec<u8>>, Failure>> {
-        let SlotRequest { database, kind, is_write, body, .. } =
-            unit_request(slot, program.watched.iter(), program.commands.iter().copied());
-        let kind = if program.is_exec { kind } else { RequestKind::Command };
-        let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
-        let commands = Commands { kind, format, body: &body, condition: Condition::Always };
         let (scripts, count) = (&self.gauges.submitted_scripts, program.script().is_some().into());
         scripts.add(count);
         let answer = if let Some(deadlines) = &self.forwarded {
-            queue_here(deadlines, (slot, database), commands).await
+            let request = program.request(slot);
+            queue_here(
+                deadlines,
+                (slot, request.database),
+                self.commands_of(&request, Condition::Always),
+            )
+            .await
         } else {
-            call::slot(SlotRequest { is_write, ..Step::Submit(commands).to(slot, database) }).await
+            call::slot(self.submit_step(slot, program, Condition::Always)).await
         };
         scripts.set(scripts.get() - count);
+        self.on_submitted(slot, program, answer)
+    }
+
+    pub(super) fn submit_step(
+        &self,
+        slot: Slot,
+        program: &Program<'_>,
+        condition: Condition,
+    ) -> SlotRequest<'static> {
+        let request = program.request(slot);
+        let step = Step::Submit(self.commands_of(&request, condition));
+        SlotRequest { is_write: request.is_write, ..step.to(slot, request.database) }
+    }
+
+    fn commands_of<'a>(&self, request: &'a SlotRequest<'_>, condition: Condition) -> Commands<'a> {
+        let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
+        Commands { kind: request.kind, format, body: &request.body, condition }
+    }
+
+    /// Turns the answer to a `Submit` into the result of [`Self::submit`].
+    pub(super) fn on_submitted(
+        &self,
+        slot: Slot,
+        program: &Program<'_>,
+        answer: ReplyResult,
+    ) -> Option<Result<Vec<Vec<u8>>, Failure>> {
         let decode = |answer: Vec<u8>| {
             let Some(Submitted { hot_slots, reply }) = Submitted::decode(&answer) else {
                 return Err(Failure::of_command(answer));

@@ -46,15 +46,11 @@ impl SlotLocks for Locks {
             Some(Step::Lock(id)) => unless_locked(Footprint::WholeSlot, Some(id)),
             // An intent may belong to a transaction whose client already has its reply. Waiting
             // for it cannot deadlock: its attempt needs no further locks.
-            Some(Step::Run(Run { mode: RunMode::Unlocked, .. }))
-                if self.holders.iter().any(|holder| holder.decision_slot.is_some()) =>
-            {
+            Some(Step::Run(Run { mode: RunMode::Unlocked, .. })) if self.has_intents() => {
                 Admission::Blocked
             }
             // Otherwise a client would conflict with its own previous transaction.
-            Some(Step::Run(run)) if !is_contended && self.will_unlock_soon(&run) => {
-                Admission::Blocked
-            }
+            Some(step) if !is_contended && self.will_unlock_soon(&step) => Admission::Blocked,
             _ => Admission::Overtakes,
         }
     }
@@ -70,6 +66,10 @@ impl SlotLocks for Locks {
         !self.holders.is_empty()
     }
 
+    fn has_intents(&self) -> bool {
+        self.holders.iter().any(|holder| holder.decision_slot.is_some())
+    }
+
     fn is_empty(&self) -> bool {
         self.holders.is_empty() && self.decisions.is_empty() && self.empty_intents.is_empty()
     }
@@ -77,11 +77,16 @@ impl SlotLocks for Locks {
 
 impl Locks {
     /// Whether a step needs locked keys, and all their holders are about to unlock.
-    fn will_unlock_soon(&self, &Run { id, commands, .. }: &Run<'_>) -> bool {
+    fn will_unlock_soon(&self, step: &Step<'_>) -> bool {
+        let id = match step {
+            Step::Run(run) => run.id,
+            Step::Replace(replace) => AttemptId(replace.attempt),
+            _ => return false,
+        };
         if !self.holders.iter().any(LockHolder::is_about_to_unlock) {
             return false;
         }
-        let footprint = Footprint::of(commands.kind, commands.body);
+        let footprint = step.footprint().unwrap_or(Footprint::WholeSlot);
         let mut rivals =
             self.holders.iter().filter(|it| it.id != id && it.has_locked(&footprint)).peekable();
         rivals.peek().is_some() && rivals.all(LockHolder::is_about_to_unlock)

@@ -1,9 +1,11 @@
 //! Serves blocked clients between the members of a batch.
 //!
-//! The client is woken for an uncommitted element. Its take pops as part of the batch's attempt,
-//! whose writes also get the take's receipt, and is answered with `Running`. So the client's shard
-//! repeats the take, which waits for the locks at this or any later leader. It finds the receipt
-//! exactly if the batch has committed.
+//! The client is woken for an uncommitted element. The slot keeps its take, and answers `Running`.
+//! The take then pops as part of the batch's attempt, whose writes also get its receipt, and pops
+//! again after a rollback. The client's shard repeats the take, which waits for the locks at this
+//! or any later leader. It finds the receipt exactly if the batch has committed with the pop.
+
+use std::collections::BTreeMap;
 
 use piccolo_command::blocking::take::Receipt;
 use piccolo_command::blocking::{Awaited, Blocking};
@@ -11,14 +13,16 @@ use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::link::RequestKind;
-use piccolo_schema::shard_message::{BlockedClients, ShardMessage};
+use piccolo_schema::shard_message::BlockedClients;
 
 use super::Participant;
+use super::execution::UNCOUNTED_STEP;
 use super::locks::{Locks, Release};
 use crate::shard::features::blocking::leader::end_reservation_of_batch;
-use crate::shard::features::blocking::leader::waiters::{AwaitedKey, WaitingBatch};
+use crate::shard::features::blocking::leader::waiters::AwaitedKey;
+use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::{KeyId, answer_standing_requests, keys_of_slot};
-use crate::shard::mesh::work::{Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::mesh::work::{RequestKey, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::fields::TakeMode;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::step::{
@@ -30,79 +34,197 @@ use crate::shard::protocol::{encode_command, with_args};
 const AWAITED_KEYS_MAX: usize = 1024;
 /// A pop with a longer reply follows the commit.
 const REPLY_BYTES_MAX: usize = 64 << 10;
-/// The number of a step that the coordinator has not sent, and so does not count.
-const OWN_STEP: u32 = u32::MAX;
 
 /// An awaited list or sorted set to which an attempt has added elements.
-struct FilledKey {
+#[derive(Clone, Debug)]
+pub(super) struct FilledKey {
     id: KeyId,
     key: Vec<u8>,
     awaited: Awaited,
     length: usize,
 }
 
-impl Participant<'_> {
-    /// The state of the slot's blocked clients after an attempt's writes, unless one could pop.
-    pub(crate) fn idle_blocked_clients(&mut self, id: AttemptId) -> Option<BlockedClients> {
-        self.find_filled_key(id).err()
+/// Why a blocked client has not got its element.
+pub(super) enum Unserved {
+    UntilWoken(FilledKey),
+    UntilCommit,
+}
+
+/// How many of a key's clients the calls of one step will probably serve.
+pub(super) struct Demand {
+    key: FilledKey,
+    count: usize,
+}
+
+impl Demand {
+    /// Adds a key's state after a member, without any pops. A sorted set need not grow then:
+    /// each member may add the same element, as those of BullMQ do.
+    pub(super) fn with(earlier: Option<Self>, key: FilledKey) -> Self {
+        match earlier {
+            Some(earlier) if earlier.key.id != key.id => earlier,
+            _ => {
+                let count = earlier.map_or(0, |it| it.count);
+                let count = count + usize::from(key.awaited == Awaited::SortedSet);
+                Self { count: count.max(key.length), key }
+            }
+        }
+    }
+}
+
+/// The clients that one attempt has woken in a slot.
+#[derive(Debug, Default)]
+pub(super) struct WokenClients {
+    queues: Vec<WokenQueue>,
+    takes: BTreeMap<RequestKey, (SlotRequestHeader, Vec<u8>)>,
+    /// The queue of each client that has had its turn, in order.
+    pops: Vec<usize>,
+}
+
+/// The woken clients of one key, oldest first.
+#[derive(Debug)]
+struct WokenQueue {
+    key: FilledKey,
+    waits: Vec<RequestKey>,
+    served_count: usize,
+}
+
+impl WokenClients {
+    pub(super) fn pop_count(&self) -> usize {
+        self.pops.len()
     }
 
-    /// Wakes the next client that can pop from a batch's writes, or else answers the batch.
-    pub(crate) fn serve_blocked_clients(&mut self, batch: WaitingBatch) {
-        match self.find_filled_key(batch.id) {
-            Ok(key) if self.wake(&key, batch) => answer_standing_requests(self.replicas, self.env),
-            Ok(_) => self.answer_batch(batch, BlockedClients::Servable),
-            Err(clients) => self.answer_batch(batch, clients),
+    pub(super) fn undo_pops_after(&mut self, count: usize) {
+        self.pops.drain(count..).for_each(|queue| self.queues[queue].served_count -= 1);
+    }
+
+    fn unserved(&self) -> impl Iterator<Item = RequestKey> {
+        self.queues.iter().flat_map(|it| &it.waits[it.served_count..]).copied()
+    }
+
+    /// Whether a client that still waits has not sent its take.
+    pub(super) fn lack_take(&self, replicas: &Replicas) -> bool {
+        self.unserved().any(|wait| !self.takes.contains_key(&wait) && is_waiting(replicas, wait))
+    }
+}
+
+fn is_waiting(replicas: &Replicas, wait: RequestKey) -> bool {
+    replicas.observers.standing.as_ref().is_some_and(|it| it.waiter_of(wait).is_some())
+}
+
+impl Participant<'_> {
+    /// Whether a client would have to be served before a command that follows a write.
+    pub(crate) fn has_blocked_client(&mut self) -> bool {
+        let holders = Locks::of(self.local_slot()).into_iter().flat_map(|it| &it.holders);
+        holders.flat_map(|it| it.woken_clients.unserved()).next().is_some()
+            || self
+                .replicas
+                .observers
+                .standing
+                .as_ref()
+                .is_some_and(|it| it.has_waiter_in(self.slot))
+    }
+
+    /// The answer for a batch of release 0.5.0, which ends if a client can be served.
+    pub(crate) fn check_blocked_clients(&mut self, id: AttemptId) -> BlockedClients {
+        self.find_filled_key(id).err().unwrap_or(BlockedClients::Servable)
+    }
+
+    /// Lets the blocked clients pop from an attempt's writes so far.
+    pub(super) fn serve_blocked_clients(&mut self, id: AttemptId) -> Option<Unserved> {
+        self.locks().holder(id).filter(|it| !it.writes.records.is_empty())?;
+        if self.serve_woken_clients(id).is_none() {
+            return Some(Unserved::UntilCommit);
+        }
+        match self.find_filled_key(id) {
+            Ok(key) => Some(Unserved::UntilWoken(key)),
+            Err(clients) => (clients == BlockedClients::Servable).then_some(Unserved::UntilCommit),
         }
     }
 
-    /// Executes a take if a batch waits for it. Returns whether it has popped.
+    /// The same for the clients that are woken already. `None` if one cannot pop yet. It also
+    /// precedes a vote, or younger clients could get the last member's elements.
+    pub(super) fn serve_woken_clients(&mut self, id: AttemptId) -> Option<()> {
+        for queue in 0..self.locks().holder(id)?.woken_clients.queues.len() {
+            self.is_executing(id).then_some(())?;
+            while self.serve_next_client(id, queue)? {}
+        }
+        Some(())
+    }
+
+    /// Returns whether the queue has had a client and an element.
+    fn serve_next_client(&mut self, id: AttemptId, queue: usize) -> Option<bool> {
+        let holder = self.locks().holder(id)?;
+        let WokenQueue { key, waits, served_count } = &holder.woken_clients.queues[queue];
+        let next = waits.get(*served_count).filter(|_| holder.writes.may_change(&key.key));
+        let Some(&wait) = next else { return Some(false) };
+        let (key, take) = (key.clone(), holder.woken_clients.takes.get(&wait).cloned());
+        if self.length_of(id, key.id.1, &key.key, key.awaited)? == 0 {
+            return Some(false);
+        }
+        match take {
+            Some((head, body)) => self.pop(id, &head, &body)?,
+            None if is_waiting(self.replicas, wait) => return None,
+            None => {}
+        }
+        let woken = &mut self.locks().holder(id)?.woken_clients;
+        woken.queues[queue].served_count += 1;
+        woken.pops.push(queue);
+        Some(true)
+    }
+
+    /// Returns false if the key's next client cannot pop in a batch.
+    pub(super) fn wake_clients(&mut self, id: AttemptId, Demand { key, count }: &Demand) -> bool {
+        let Some(standing) = &mut self.replicas.observers.standing else { return false };
+        let awaited = AwaitedKey { id: key.id, key: &key.key, awaited: key.awaited, operand: b"" };
+        let waits =
+            standing.waiters.wake_for_batch(awaited, *count, id, self.env.context.now.moment);
+        for wait in &waits {
+            standing.answer_ready(*wait);
+        }
+        answer_standing_requests(self.replicas, self.env);
+        let Some(holder) = self.locks().holder(id).filter(|_| !waits.is_empty()) else {
+            return false;
+        };
+        holder.woken_clients.queues.push(WokenQueue { key: key.clone(), waits, served_count: 0 });
+        true
+    }
+
+    /// Keeps a take if a batch waits for it, and returns whether it has.
     #[inline(never)]
     pub(crate) fn take_in_batch(&mut self, work: &SlotWorkRequest<'_>) -> bool {
-        let (Some(standing), Some(Internal::Take { receipt: key, number, mode, wait, command })) =
+        let (Some(standing), Some(Internal::Take { mode, wait, .. })) =
             (&mut self.replicas.observers.standing, Internal::decode(work.body))
         else {
             return false;
         };
         let wait = (work.head.source.node, work.head.source.shard, wait);
         let batch = standing.waiter_of(wait).and_then(|it| standing.waiters.take_batch(it));
-        let Some(batch) = batch else { return false };
-        let receipt = Receipt { key, number, is_repeat: false };
-        let has_popped = mode == TakeMode::First
-            && self.env.context.members.supports(RELEASE_0_5)
-            && !self.env.peers.lacks(work.head.source.node, RELEASE_0_5)
-            && !self.env.context.members.over.contains(&work.head.source.node)
-            && self.pop(batch.id, &work.head, &command, receipt).is_some();
-        if has_popped {
-            end_reservation_of_batch(self.replicas, wait);
-            self.serve_blocked_clients(batch);
-        } else {
-            self.answer_batch(batch, BlockedClients::Servable);
-        }
-        has_popped
+        let can_pop = |id: &AttemptId| {
+            mode == TakeMode::First
+                && self.env.context.members.supports(RELEASE_0_5)
+                && !self.env.peers.lacks(work.head.source.node, RELEASE_0_5)
+                && self.is_executing(*id)
+        };
+        let Some(holder) = batch.filter(can_pop).and_then(|id| self.locks().holder(id)) else {
+            return false;
+        };
+        holder.woken_clients.takes.insert(wait, (work.head, work.body.to_vec()));
+        end_reservation_of_batch(self.replicas, wait)
     }
 
-    fn answer_batch(&mut self, batch: WaitingBatch, clients: BlockedClients) {
-        self.env.reply(batch.coordinator, &ShardMessage::BlockedClients(clients).encode());
-    }
-
-    fn wake(&mut self, filled: &FilledKey, batch: WaitingBatch) -> bool {
-        let Some(standing) = &mut self.replicas.observers.standing else { return false };
-        let FilledKey { id, ref key, awaited, length } = *filled;
-        let key = AwaitedKey { id, key, awaited, operand: b"" };
-        let wait = standing.waiters.wake_for_batch(key, length, batch, self.env.context.now.moment);
-        wait.map(|wait| standing.answer_ready(wait)).is_some()
-    }
-
-    /// Adds a pop and its receipt to an attempt's writes, or else neither.
+    /// Adds the pop of a take and its receipt to an attempt's writes, or else neither.
     fn pop(
         &mut self,
         id: AttemptId,
-        &SlotRequestHeader { database, resp3, .. }: &SlotRequestHeader,
-        command: &[&[u8]],
-        receipt: Receipt<'_>,
+        &SlotRequestHeader { database, resp3, source, .. }: &SlotRequestHeader,
+        take: &[u8],
     ) -> Option<()> {
-        self.is_executing(id).then_some(())?;
+        let Internal::Take { receipt: key, number, ref command, .. } = Internal::decode(take)?
+        else {
+            return None;
+        };
+        let receipt = Receipt { key, number, is_repeat: false };
+        (!self.env.context.members.over.contains(&source.node)).then_some(())?;
         let blocking = with_args(&encode_command(command), |args| {
             Blocking::parse(piccolo_command::resolve(args).ok()?, args)
         })??;
@@ -124,7 +246,7 @@ impl Participant<'_> {
             && replicas.may_serve(&env.context, slot_index)
             && Locks::of_mut(&mut replicas.local_slots[slot_index].transition_state)
                 .and_then(|locks| locks.holder(id))
-                .is_some_and(|it| it.decision_slot.is_none() && it.release == Release::AtLastStep)
+                .is_some_and(|it| it.decision_slot.is_none() && it.release != Release::Pending)
     }
 
     /// Without such a key, returns the state of the blocked clients: in doubt, `Servable`.
@@ -146,17 +268,26 @@ impl Participant<'_> {
         let changed = awaited.iter().filter(|it| holder.writes.may_change(it.key));
         let changed: Vec<_> = changed.map(|it| (it.id, it.key.to_vec(), it.awaited)).collect();
         for (key_id, key, awaited) in changed {
-            let command: &[u8] = match awaited {
-                Awaited::List => b"LLEN",
-                Awaited::SortedSet => b"ZCARD",
-                // Even the deletion of a stream can end a wait.
-                _ => return Err(Servable),
-            };
-            if let length @ 1.. = self.look_up(id, key_id.1, command, &key).ok_or(Servable)? {
+            if let length @ 1.. = self.length_of(id, key_id.1, &key, awaited).ok_or(Servable)? {
                 return Ok(FilledKey { id: key_id, key, awaited, length: length as usize });
             }
         }
         Err(BlockedClients::Waiting)
+    }
+
+    /// `None` for a stream, since even its deletion can end a wait.
+    fn length_of(
+        &mut self,
+        id: AttemptId,
+        database: Database,
+        key: &[u8],
+        awaited: Awaited,
+    ) -> Option<u64> {
+        match awaited {
+            Awaited::List => self.look_up(id, database, b"LLEN", key),
+            Awaited::SortedSet => self.look_up(id, database, b"ZCARD", key),
+            _ => None,
+        }
     }
 
     /// The integer reply to a read after an attempt's writes; 0 if it is negative.
@@ -185,12 +316,11 @@ impl Participant<'_> {
             (&encode_command(command), ReplyFormat { resp3, is_for_script: false });
         let commands =
             Commands { kind: RequestKind::Command, format, body, condition: Condition::Always };
-        let run = Run { id, number: OWN_STEP, mode, ignores_memory: true, time: None, commands };
-        let requester = Requester { shard: self.env.context.index, address: ReturnAddress::Own(0) };
-        let lookups = self.env.context.counters.key_hits_and_misses;
-        let answer = self.run_step(database, &run, requester);
-        self.env.context.counters.key_hits_and_misses = lookups;
-        self.locks().holder(id)?.steps.remove(&OWN_STEP);
+        let run =
+            Run { id, number: UNCOUNTED_STEP, mode, ignores_memory: true, time: None, commands };
+        let lookups = self.locks().holder(id)?.lookups.current;
+        let answer = self.run_uncounted_step(database, &run);
+        self.locks().holder(id)?.lookups.current = lookups;
         StepAnswer::decode(Ok(answer)).ok()
     }
 }

@@ -1,11 +1,16 @@
-//! Answers to `Run` steps that wait until the slot's read permits have ended.
+//! Answers to steps that wait until the slot's read permits have ended, or until the clients that a
+//! `Replace` has woken have sent their takes.
 //!
 //! A transaction takes effect while it holds all its locks. But followers know of no lock, so one
 //! could go on serving an older value than the step has written or read. Once the coordinator has
 //! its answers, it may unlock any other slot. The locks keep the slot from issuing new permits.
 
+use std::time::Duration;
+
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::shard_message::batch_step::{Obstacle, Replaced};
+use piccolo_schema::time::{Moment, UnixMillis};
 
 use super::Participant;
 use super::locks::Locks;
@@ -13,6 +18,9 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::step::{AttemptId, Run, RunMode, StepAnswer, TimeReport};
+
+/// A batch ends rather than wait longer for a woken client.
+const TAKE_WAIT_MAX: Duration = Duration::from_millis(25);
 
 /// At most one answer for each request in flight. None waits much longer than a lease.
 #[derive(Debug, Default)]
@@ -23,8 +31,14 @@ struct DelayedAnswer {
     slot: Slot,
     id: AttemptId,
     requester: Requester,
-    answer: Vec<u8>,
-    time_report: Option<TimeReport>,
+    since: Moment,
+    answer: Answer,
+}
+
+#[derive(Debug)]
+enum Answer {
+    Run(Vec<u8>, Option<TimeReport>),
+    Replace(Replaced),
 }
 
 impl Participant<'_> {
@@ -36,7 +50,7 @@ impl Participant<'_> {
         requester: Requester,
         mut answer: Vec<u8>,
     ) -> Option<Vec<u8>> {
-        let Self { ref mut participants, ref mut replicas, ref env, slot, slot_index, .. } = *self;
+        let Self { ref mut replicas, slot, slot_index, .. } = *self;
         let uncommitted = replicas.change_awaiting_holder(slot);
         // Without a lock, the slot may issue new permits as soon as the old ones have ended.
         if mode == RunMode::Unlocked
@@ -48,14 +62,34 @@ impl Participant<'_> {
         let has_written = StepAnswer::Wrote.is_prefix_of(&answer);
         let has_read = StepAnswer::Read.is_prefix_of(&answer);
         let is_ahead = has_written || has_read && uncommitted.is_some();
-        if !(is_ahead && awaits_permits(replicas, slot, id)) {
+        if !(is_ahead && has_issued_permits(replicas, slot)) {
             return Some(answer);
         }
-        replicas.revoke_permits(env.context.now.moment, slot_index);
         let time_report = time.and_then(|_| TimeReport::take_from(&mut answer));
-        let delayed = DelayedAnswer { slot, id, requester, answer, time_report };
-        participants.delayed_answers.0.push(delayed);
+        self.delay(id, requester, Answer::Run(answer, time_report));
         None
+    }
+
+    /// Answers a `Replace`, now or later.
+    pub(super) fn send_replaced(&mut self, id: AttemptId, requester: Requester, answer: Replaced) {
+        let has_written = answer.replies.iter().any(|(_, has_written)| *has_written);
+        if has_written && has_issued_permits(self.replicas, self.slot)
+            || self.replicas.change_awaiting_holder(self.slot).is_some()
+            || answer.obstacle == Some(Obstacle::WokenClient)
+        {
+            self.delay(id, requester, Answer::Replace(answer));
+        } else {
+            self.env.reply_long(requester, answer.encode());
+        }
+    }
+
+    fn delay(&mut self, id: AttemptId, requester: Requester, answer: Answer) {
+        let (slot, since) = (self.slot, self.env.context.now.moment);
+        if has_issued_permits(self.replicas, slot) {
+            self.replicas.revoke_permits(since, self.slot_index);
+        }
+        let delayed = DelayedAnswer { slot, id, requester, since, answer };
+        self.participants.delayed_answers.0.push(delayed);
     }
 }
 
@@ -68,20 +102,43 @@ impl DelayedAnswers {
     /// Sends the answers that need not wait any more.
     #[inline(never)]
     pub(crate) fn send_due(&mut self, replicas: &Replicas, env: &mut ShardEnv) {
-        for mut due in self.0.extract_if(.., |it| !awaits_permits(replicas, it.slot, it.id)) {
-            if let Some(report) = due.time_report {
-                // The attempt cannot take effect earlier, so its keys must be alive until now.
-                let clock = report.clock.max(env.context.now.wall);
-                TimeReport { clock, ..report }.append_to(&mut due.answer);
-            }
-            env.reply_long(due.requester, due.answer);
+        let now = env.context.now;
+        for due in self.0.extract_if(.., |it| !it.must_wait(replicas, now.moment)) {
+            env.reply_long(due.requester, due.answer.encode_at(now.wall));
         }
     }
 }
 
-/// An attempt that has lost its locks cannot commit, and so awaits nothing.
-fn awaits_permits(replicas: &Replicas, slot: Slot, id: AttemptId) -> bool {
+impl DelayedAnswer {
+    /// An attempt that has lost its locks cannot commit, and so awaits nothing.
+    fn must_wait(&self, replicas: &Replicas, now: Moment) -> bool {
+        let locks = Locks::of(&replicas.local_slots[replicas.slot_index(self.slot)]);
+        let holder = locks.and_then(|it| it.holders.iter().find(|holder| holder.id == self.id));
+        holder.is_some_and(|it| {
+            has_issued_permits(replicas, self.slot)
+                || now.since(self.since) < TAKE_WAIT_MAX && it.woken_clients.lack_take(replicas)
+        })
+    }
+}
+
+impl Answer {
+    /// The attempt cannot take effect before `now`, so its keys must be alive until then.
+    fn encode_at(self, now: UnixMillis) -> Vec<u8> {
+        match self {
+            Self::Run(mut answer, report) => {
+                if let Some(report) = report {
+                    TimeReport { clock: report.clock.max(now), ..report }.append_to(&mut answer);
+                }
+                answer
+            }
+            Self::Replace(mut answer) => {
+                answer.times[0] = answer.times[0].max(now);
+                answer.encode()
+            }
+        }
+    }
+}
+
+pub(super) fn has_issued_permits(replicas: &Replicas, slot: Slot) -> bool {
     replicas.group(slot).is_some_and(Group::has_issued_permits)
-        && Locks::of(&replicas.local_slots[replicas.slot_index(slot)])
-            .is_some_and(|locks| locks.holders.iter().any(|holder| holder.id == id))
 }

@@ -9,13 +9,11 @@ use piccolo_command::run::{Execution, any_command};
 use piccolo_command::script::ScriptingState;
 use piccolo_resp::Span;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::limits::BODY_BYTES_MAX;
-use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, UnixMillis};
-use piccolo_store::bloom_defaults::BloomDefaults;
 use piccolo_store::hot_keys::HotKeys;
+use piccolo_store::keyspace::settings::CommandSettings;
 use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange, UndoLog};
 use piccolo_store::{KeyHasher, Tables};
 use piccolo_text::log_limiter::LogLimiter;
@@ -29,7 +27,6 @@ use crate::shard::features::blocking::leader::holds::is_held;
 use crate::shard::features::messaging::leader::wake_waiters;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
-use crate::shard::mesh::work::Requester;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{AttemptId, Commands, Run, RunMode, StepAnswer, TimeReport};
 use crate::shard::replicas::local_slot::LocalSlot;
@@ -46,6 +43,9 @@ const SHARD_FULL_FOR_SCRIPT_ERROR: &[u8] = b"-LIMIT scripts across slots have to
     uncommitted writes in this shard. Nothing was changed; retry, or raise script-memory-max.\r\n";
 const SHARD_FULL_ERROR: &[u8] = b"-LIMIT the uncommitted writes of transactions across slots \
     exceed both maxmemory and 512 MiB. Nothing was changed.\r\n";
+
+/// The number of a `Run` that the coordinator has not sent as a step of its own.
+pub(super) const UNCOUNTED_STEP: u32 = u32::MAX;
 
 /// This many conflicts over one key within a second are logged.
 const HOT_KEY_CONFLICTS: usize = 100;
@@ -107,12 +107,6 @@ impl Participant<'_> {
         // New locks must not keep a request waiting that needs the whole slot, as a take does.
         let jumps_queue = has_waiters && !locks.holders.is_empty() && locks.holder(id).is_none();
         if jumps_queue || takes_element || locks.conflicts(footprint, Some(id)) {
-            if let Footprint::Keys(keys) = footprint
-                && let Some(key) =
-                    keys.iter().find(|key| locks.conflicts(&Footprint::Keys(vec![key]), Some(id)))
-            {
-                self.participants.hot_key_warning.count_conflict(&mut self.env.context, key);
-            }
             return Err(StepAnswer::Conflict);
         }
         let now = self.env.context.now;
@@ -133,18 +127,36 @@ impl Participant<'_> {
         Ok(())
     }
 
+    /// Shows commands that depend on no guess to the slow log, and their conflict to the warning.
+    pub(super) fn report_step(&mut self, Run { id, commands, .. }: &Run<'_>, answer: &[u8]) {
+        if id.node() != self.env.context.me {
+            self.env.context.slowlog.served(commands.body);
+        }
+        if StepAnswer::Conflict.is_prefix_of(answer)
+            && let Footprint::Keys(keys) = commands.footprint()
+            && let locks = self.locks()
+            && let Some(key) =
+                keys.iter().find(|key| locks.conflicts(&Footprint::Keys(vec![key]), Some(*id)))
+        {
+            self.participants.hot_key_warning.count_conflict(&mut self.env.context, key);
+        }
+    }
+
+    /// Executes a `Run` that has the number [`UNCOUNTED_STEP`].
+    pub(super) fn run_uncounted_step(&mut self, database: Database, run: &Run<'_>) -> Vec<u8> {
+        let answer = self.run_step(database, run, false);
+        self.locks().holder(run.id).map(|it| it.steps.remove(&UNCOUNTED_STEP));
+        answer
+    }
+
     /// Executes a `Run` step, and returns its answer.
     pub(super) fn run_step(
         &mut self,
         database: Database,
         run @ &Run { id, number, mode, ignores_memory, time, commands }: &Run<'_>,
-        requester: Requester,
+        is_remote: bool,
     ) -> Vec<u8> {
         let Commands { kind, format, body, .. } = commands;
-        self.env.context.sample_request(database, Kind::of(kind, body), body);
-        if id.node() != self.env.context.me {
-            self.env.context.slowlog.served(body);
-        }
         if let Some(text) =
             self.replicas.oom_error_for_slot(self.env, self.slot_index, database, body.len())
             && !ignores_memory
@@ -178,7 +190,7 @@ impl Participant<'_> {
         let is_aborted = self.scripts.end_tentative_execution();
         // A long reply travels in chunks, so it may have any length that a script can read.
         let script_bytes_max = self.script_bytes_max(run).unwrap_or(0);
-        if reply.len() > BODY_BYTES_MAX.max(script_bytes_max) && requester.is_remote() {
+        if reply.len() > BODY_BYTES_MAX.max(script_bytes_max) && is_remote {
             reply = too_long::fit_into_frame(Kind::of(kind, body), &reply, format.resp3);
         }
         let prefix = match change {
@@ -278,8 +290,7 @@ impl Participant<'_> {
         let script_bytes_max = self.script_bytes_max(run);
         let LocalSlot { table, group, transition_state, .. } =
             &mut self.replicas.local_slots[self.slot_index];
-        let Context { hasher, locator, memory, counters, now, members, settings, .. } =
-            &mut self.env.context;
+        let Context { hasher, command_settings, counters, now, .. } = &mut self.env.context;
         let holder = Locks::of_mut(transition_state).and_then(|locks| locks.holder(run.id));
         let mut no_writes = PendingWrites::default();
         let (writes, wall, lookups) = match holder {
@@ -290,14 +301,11 @@ impl Participant<'_> {
         let hot_keys = &counters.key_sampler.hot_keys;
         let view = KeyspaceSettings {
             hasher: *hasher,
-            locator,
+            commands: command_settings,
             wall: run.time.unwrap_or(wall),
             version,
             database,
-            memory,
-            bloom_defaults: &settings.bloom_defaults,
             hot_keys,
-            lacking_features: members.lacking(SUPPORTED),
         };
         let spans = &mut self.replicas.scratch.argument_spans;
         let mut execution = execution(slot, body, spans, self.scripts);
@@ -416,14 +424,11 @@ fn check_shard_limit(
 /// What a step's commands need to open a keyspace on some tables.
 struct KeyspaceSettings<'a> {
     hasher: KeyHasher,
-    locator: &'a Locator,
+    commands: &'a CommandSettings,
     wall: UnixMillis,
     version: Version,
     database: Database,
-    memory: &'a MemoryLimit,
-    bloom_defaults: &'a BloomDefaults,
     hot_keys: &'a HotKeys,
-    lacking_features: u64,
 }
 
 impl KeyspaceSettings<'_> {
@@ -435,14 +440,10 @@ impl KeyspaceSettings<'_> {
         lookups: &'k mut Lookups,
     ) -> Keyspace<'k> {
         tables.select(self.database);
-        Keyspace::new(tables, self.hasher, self.wall, self.version, Some(changes))
-            .with_locator(self.locator)
-            .with_size_limits(self.memory.size_limits.get())
-            .with_bloom_defaults(self.bloom_defaults)
-            .with_policy(self.memory.policy)
+        self.commands
+            .open(tables, self.hasher, self.wall, self.version, Some(changes))
             .with_lookups(Some(lookups))
             .with_hot_keys(self.hot_keys)
-            .with_lacking_features(self.lacking_features)
     }
 }
 

@@ -13,11 +13,51 @@ use piccolo_store::slot_set::SlotSet;
 use super::locks::Locks;
 use super::pending_writes::{Copies, Originals};
 use crate::shard::context::Context;
+use crate::shard::features::keyspace::leader::KeyCounter;
 use crate::shard::features::leader::Replicas;
 use crate::shard::replicas::local_slot::LocalSlot;
 
+/// Corrects the counts of these slots for their intents.
+pub(crate) fn count_intents(
+    replicas: &mut Replicas,
+    context: &mut Context,
+    slots: &SlotSet,
+    counter: &mut KeyCounter,
+) {
+    for_each_intent(replicas, context, slots, |_, tables, copies| {
+        counter.add(&copies.tables);
+        for (database, table) in tables.iter() {
+            let Some(sum) = counter.all.0.get_mut(&database.number().into()) else { continue };
+            let replaced = copies.replaced(database, table);
+            for (count, replaced) in [
+                (&mut sum.keys, replaced.keys),
+                (&mut sum.keys_with_ttl, replaced.keys_with_ttl),
+                (&mut sum.hashes_with_field_ttl, replaced.hashes_with_field_ttl),
+            ] {
+                *count = count.saturating_sub(replaced as u64);
+            }
+        }
+    });
+}
+
+/// The number of keys in all databases, for each led slot that has intents.
+pub(crate) fn count_keys_with_intents(
+    replicas: &mut Replicas,
+    context: &mut Context,
+) -> BTreeMap<Slot, usize> {
+    let led = context.counters.entry_and_byte_totals.led_slots().clone();
+    let mut counts = BTreeMap::new();
+    for_each_intent(replicas, context, &led, |slot, tables, copies| {
+        let of_clients = tables.iter().filter(|(database, _)| *database != Database::SYSTEM);
+        let replaced = of_clients.map(|(database, it)| copies.replaced(database, it).keys).sum();
+        let count = counts.entry(slot).or_insert_with(|| tables.len());
+        *count = (*count + copies.tables.len()).saturating_sub(replaced);
+    });
+    counts
+}
+
 /// Visits each intent in these slots, with the slot's tables and the keys as it will leave them.
-pub(crate) fn for_each_intent(
+fn for_each_intent(
     replicas: &mut Replicas,
     context: &mut Context,
     slots: &SlotSet,
@@ -39,20 +79,4 @@ pub(crate) fn for_each_intent(
             });
         }
     }
-}
-
-/// The number of keys in all databases, for each led slot that has intents.
-pub(crate) fn count_keys_with_intents(
-    replicas: &mut Replicas,
-    context: &mut Context,
-) -> BTreeMap<Slot, usize> {
-    let led = context.counters.entry_and_byte_totals.led_slots().clone();
-    let mut counts = BTreeMap::new();
-    for_each_intent(replicas, context, &led, |slot, tables, copies| {
-        let of_clients = tables.iter().filter(|(database, _)| *database != Database::SYSTEM);
-        let replaced = of_clients.map(|(database, it)| copies.replaced(database, it).keys).sum();
-        let count = counts.entry(slot).or_insert_with(|| tables.len());
-        *count = (*count + copies.tables.len()).saturating_sub(replaced);
-    });
-    counts
 }

@@ -10,7 +10,9 @@ use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_store::keyspace::{KeyEvent, Lookups};
 use piccolo_store::records::{self, Record};
 
+use super::blocked_clients::WokenClients;
 use super::pending_writes::PendingWrites;
+use super::replace::Savepoint;
 use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::local_slot::{LocalSlot, TransitionState};
@@ -41,6 +43,9 @@ pub(crate) struct LockHolder {
     /// The events of those writes; `None` if an earlier leader had them.
     pub(crate) events: Option<Vec<KeyEvent>>,
     pub(super) lookups: PendingLookups,
+    /// One before each call that a `Replace` may still roll back.
+    pub(super) savepoints: Vec<Savepoint>,
+    pub(super) woken_clients: WokenClients,
     /// The time at which all its commands run, unless its coordinator has chosen one.
     pub(crate) wall: UnixMillis,
     /// When it last had a step, or last asked for its outcome.

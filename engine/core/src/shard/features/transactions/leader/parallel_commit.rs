@@ -60,6 +60,7 @@ impl Participant<'_> {
         let voting = matches!(step, CommitStep::Stage { .. }).then_some(id);
         let vote = match step {
             CommitStep::Stage { step_count, decision_slot, other_slots } => {
+                self.serve_woken_clients(id);
                 if let Some(fault) = self.replicas.disk_fault(self.env, self.slot)
                     && self.is_refused_by(fault, id)
                 {

@@ -49,6 +49,8 @@ pub(crate) struct PendingWrites {
     copies: Option<Box<Copies>>,
     /// The bytes of the records that were applied again for steps that may read any key.
     repeated_bytes: usize,
+    /// The records may be truncated, so each keeps its offset.
+    pub(super) has_savepoints: bool,
 }
 
 /// Where the records are that a step depends on. Each part is updated only when it is needed.
@@ -104,7 +106,7 @@ impl PendingWrites {
     /// Drops the records of a key that is deleted next, so that the commit does not build a large
     /// value once for each time that it was replaced.
     fn drop_superseded(&mut self, database: Database, key: &[u8]) {
-        if self.records.len() < SUPERSEDED_BYTES_MIN {
+        if self.records.len() < SUPERSEDED_BYTES_MIN || self.has_savepoints {
             return;
         }
         let index = self.index.get_or_insert_default().update(&self.records);
@@ -129,6 +131,16 @@ impl PendingWrites {
         }
         kept.extend_from_slice(&self.records[start..]);
         (self.records, self.index) = (kept, None);
+    }
+
+    /// Rolls back the later records, and returns their length.
+    pub(super) fn truncate(&mut self, bytes: usize) -> usize {
+        let dropped_bytes = self.records.len() - bytes;
+        if dropped_bytes > 0 {
+            self.records.truncate(bytes);
+            (self.index, self.copies) = (None, None);
+        }
+        dropped_bytes
     }
 
     /// Whether a record may change this key, in any database.

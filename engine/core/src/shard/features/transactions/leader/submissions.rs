@@ -11,7 +11,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::{
     PeerWrite, Requester, RequestingShard, ReturnAddress, SlotRequestHeader,
 };
-use crate::shard::protocol::step::{Commands, StepAnswer};
+use crate::shard::protocol::step::{Commands, Condition, StepAnswer};
 
 /// A `Submit` step whose commands are not decoded yet.
 #[derive(Debug)]
@@ -26,6 +26,7 @@ pub(crate) struct Arrival {
     pub(crate) kind: RequestKind,
     pub(crate) resp3: bool,
     pub(crate) body: Vec<u8>,
+    pub(crate) condition: Condition,
 }
 
 /// The requests of one turn. The first one starts the task that takes them all.
@@ -41,13 +42,23 @@ impl Submissions {
         &mut self,
         env: &mut ShardEnv,
         head: &SlotRequestHeader,
-        &Commands { kind, format, body, .. }: &Commands<'_>,
+        &Commands { kind, format, body, condition }: &Commands<'_>,
         requester: Requester,
     ) {
         let SlotRequestHeader { slot, database, source, deadline, .. } = *head;
         let (origin, resp3, body) = (head.peer_write(requester), format.resp3, body.to_vec());
-        let arrival =
-            Arrival { slot, database, source, deadline, requester, origin, kind, resp3, body };
+        let arrival = Arrival {
+            slot,
+            database,
+            source,
+            deadline,
+            requester,
+            origin,
+            kind,
+            resp3,
+            body,
+            condition,
+        };
         self.push(env, arrival);
     }
 

@@ -1,10 +1,9 @@
-//! What a batch needs to know of its attempt between two members.
-
-use std::collections::BTreeMap;
+//! What a batch and a command on all slots need to know of their attempt.
 
 use piccolo_schema::ids::Slot;
 
 use super::Attempt;
+use super::slot_calls::SlotCalls;
 use crate::shard::protocol::step::AttemptId;
 
 impl Attempt {
@@ -12,15 +11,11 @@ impl Attempt {
         self.id
     }
 
-    pub(crate) fn has_written(&self, slot: Slot) -> bool {
-        self.participants.get(&slot).is_some_and(|it| it.has_writes)
-    }
-
-    /// The slots that have had a step since `step_counts` were last updated, which this does.
-    pub(crate) fn slots_used_since(&self, step_counts: &mut BTreeMap<Slot, u32>) -> Vec<Slot> {
-        let counts = self.participants.iter().map(|(slot, it)| (*slot, it.step_count));
-        let changed =
-            counts.filter(|&(slot, count)| step_counts.insert(slot, count) != Some(count));
-        changed.map(|(slot, _)| slot).collect()
+    /// The slots that hold writes of the attempt now.
+    pub(crate) fn written_slots(&self) -> impl Iterator<Item = Slot> {
+        self.participants.iter().filter_map(|(slot, it)| {
+            let has_written_calls = self.pass.slots.get(slot).is_some_and(SlotCalls::has_writes);
+            (it.has_writes || has_written_calls).then_some(*slot)
+        })
     }
 }

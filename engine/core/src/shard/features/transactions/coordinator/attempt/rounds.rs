@@ -1,0 +1,262 @@
+//! Answers the calls of a [pass](super::pass), and sends them to their slots in `Replace` steps.
+
+use std::time::Duration;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::link::RequestKind;
+use piccolo_schema::shard_message::batch_step::{CallOptions, Obstacle, Replace, Replaced};
+use piccolo_schema::time::UnixMillis;
+
+use super::pass::Mode;
+use super::slot_calls::{Call, SlotCalls};
+use super::{Attempt, AttemptError, Renewal};
+use crate::shard::protocol::SlotRequest;
+use crate::shard::protocol::failure::{Cause, Reason, ReplyResult};
+use crate::shard::protocol::step::{ReplyFormat, Step, TimeReport};
+use crate::shard::replicas::routes::Destination;
+use crate::shard::runtime::task_runner::{with_clients, with_shard};
+use crate::shard::runtime::{call, task};
+use crate::simulation::Path;
+
+/// A longer call is not worth sending twice.
+const CALL_BYTES_MAX: usize = 1 << 20;
+/// How long a round waits for a slot that only a wrong guess may have named.
+const GUESSED_ROUND_TIME_MAX: Duration = Duration::from_secs(1);
+
+impl Attempt {
+    /// Whether requests can be calls of the pass.
+    pub(super) fn can_call(&self, requests: &[SlotRequest<'_>]) -> bool {
+        requests.iter().all(|it| it.kind != RequestKind::Sweep && it.body.len() <= CALL_BYTES_MAX)
+            && self.pass.has_room(requests.len(), requests.iter().map(|it| it.body.len()).sum())
+    }
+
+    /// Adds requests to the pass, and returns their replies, which may be guesses.
+    pub(super) async fn call(
+        &mut self,
+        requests: Vec<SlotRequest<'_>>,
+        ReplyFormat { resp3, is_for_script }: ReplyFormat,
+    ) -> Result<Vec<Vec<u8>>, AttemptError> {
+        self.steps_in_turn += requests.len();
+        self.pause_if_due(false).await?;
+        let (first, mut unanswered) = (self.pass.call_count(), Vec::new());
+        let shared = CallOptions {
+            resp3,
+            is_for_script,
+            ignores_memory: self.ignores_memory,
+            ..CallOptions::default()
+        };
+        for SlotRequest { slot, database, kind, body, .. } in requests {
+            let options = CallOptions { database, is_unit: kind == RequestKind::Unit, ..shared };
+            self.pass.add(slot, Call { body: body.into_owned(), options });
+            if !self.execute_in_own_shard(slot) && self.pass.is_exact {
+                unanswered.push(slot);
+            }
+        }
+        if self.renewal.is_none() {
+            let slot_count = self.participants.len().max(self.pass.slots.len());
+            self.renewal =
+                Renewal::start(self.id, slot_count, ReplyFormat { resp3, is_for_script });
+        }
+        let has_failed = |slot| self.pass.slots[slot].has_failed;
+        if self.pass.mode() == Mode::Waits || unanswered.iter().any(has_failed) {
+            unanswered.sort_unstable();
+            unanswered.dedup();
+            while !unanswered.is_empty() {
+                self.replace_in(&unanswered).await?;
+                if self.pass.mode() == Mode::Steps || self.pass.current >= self.pass.end {
+                    return Err(AttemptError::Interrupted);
+                }
+                unanswered.retain(|slot| !self.pass.slots[slot].unsent.is_empty());
+            }
+        }
+        let guess = |site, call: &Call| {
+            with_clients(|clients, _, env| clients.guesses.guess(env.context.hasher, site, call))
+        };
+        let replies = (first..self.pass.call_count()).map(|it| self.pass.reply(it, guess));
+        replies.collect::<Option<_>>().ok_or(AttemptError::Interrupted)
+    }
+
+    /// Executes a slot's unsent calls if that needs no request. Returns whether none is left.
+    fn execute_in_own_shard(&mut self, slot: Slot) -> bool {
+        let calls = &self.pass.slots[&slot];
+        if calls.unsent.is_empty() || calls.needs_round {
+            return calls.unsent.is_empty();
+        }
+        let answer = with_shard(|it| {
+            let is_here = it.slots.destination(&it.env.context, slot, 0) == Destination::Here;
+            is_here.then(|| it.slots.replace_at_once(it.env, slot, &self.step_for(slot)))?
+        });
+        let calls = match answer {
+            Some(answer) => self.on_replaced(slot, answer, task::now().wall),
+            None => self.pass.slots.entry(slot).or_default(),
+        };
+        calls.needs_round = !calls.unsent.is_empty();
+        !calls.needs_round
+    }
+
+    /// Sends the calls of the pass. A slot that it has not used keeps its stale calls for now.
+    pub(crate) async fn send_round(&mut self) -> Result<(), AttemptError> {
+        self.replace_where(|it| !it.unsent.is_empty() || it.stale_count() > 0 && !it.is_unused())
+            .await
+    }
+
+    /// Makes the slots hold exactly the calls of the pass, for a command that cannot be guessed.
+    pub(crate) async fn make_exact(&mut self) -> Result<(), AttemptError> {
+        match self.pass.mode() {
+            Mode::Steps => Ok(()),
+            _ if !self.pass.is_exact => Err(AttemptError::Interrupted),
+            _ => self.replace_where(|it| it.stale_count() > 0).await,
+        }
+    }
+
+    /// Lets the running member go on in [`Mode::Steps`].
+    pub(crate) async fn switch_to_steps(&mut self) -> Result<(), AttemptError> {
+        if self.pass.mode() == Mode::Steps && self.pass.slots.is_empty() {
+            return Ok(());
+        }
+        if !self.pass.is_exact {
+            return Err(AttemptError::Interrupted);
+        }
+        Path::StepsAfterCalls.count_if(!self.pass.slots.is_empty());
+        self.confirm_calls();
+        self.pass.member().mode = Mode::Steps;
+        self.make_calls_final().await
+    }
+
+    /// Confirms the running member's calls, and learns their replies.
+    pub(crate) fn confirm_calls(&mut self) {
+        with_clients(|clients, _, _| {
+            self.pass.confirm(|slot, has_written, guess| {
+                *self.used_slots.entry(slot).or_default() |= has_written;
+                guess.into_iter().for_each(|(site, reply)| clients.guesses.learn(site, reply));
+            });
+        });
+    }
+
+    /// After the last pass: leaves only the confirmed calls. The slots that only others have used
+    /// take no part in the commit.
+    pub(crate) async fn end_passes(&mut self) -> Result<(), AttemptError> {
+        self.pass.rewind();
+        let is_needless = |slot: &Slot, calls: &mut SlotCalls| {
+            calls.is_unused() && self.participants.get(slot).is_some_and(|it| !it.is_needed)
+        };
+        let needless: Vec<_> = self.pass.slots.extract_if(.., is_needless).map(|it| it.0).collect();
+        if !needless.is_empty() {
+            Path::ReleasedSlot.count();
+            let abort = |slot| {
+                self.participants.remove(&slot);
+                Step::Abort(self.id).to(slot, Database::FIRST)
+            };
+            super::send_in_background(needless.into_iter().map(abort).collect());
+        }
+        self.make_calls_final().await
+    }
+
+    async fn make_calls_final(&mut self) -> Result<(), AttemptError> {
+        self.replace_where(|it| it.stale_count() > 0).await?;
+        for (slot, calls) in &self.pass.slots {
+            if let Some(participant) = self.participants.get_mut(slot) {
+                participant.has_writes |= calls.has_writes();
+                participant.is_needed = true;
+            }
+        }
+        self.pass.clear();
+        Ok(())
+    }
+
+    async fn replace_where(
+        &mut self,
+        is_wanted: fn(&SlotCalls) -> bool,
+    ) -> Result<(), AttemptError> {
+        let wanted = self.pass.slots.iter().filter(|(_, calls)| is_wanted(calls));
+        let slots: Vec<_> = wanted.map(|(slot, _)| *slot).collect();
+        if slots.is_empty() { Ok(()) } else { self.replace_in(&slots).await }
+    }
+
+    /// Runs one round.
+    async fn replace_in(&mut self, slots: &[Slot]) -> Result<(), AttemptError> {
+        self.begin_round().await?;
+        super::count_round();
+        let (deadline, mut conflicts, mut failure) = (call::deadline(), Vec::new(), None);
+        for slots in slots.chunks(call::REQUESTS_IN_FLIGHT_MAX) {
+            let request =
+                |slot: &Slot| Step::Replace(self.step_for(*slot)).to(*slot, Database::FIRST);
+            let (requests, sent_at) = (slots.iter().map(request).collect(), task::now());
+            if self.pass.mode() == Mode::Guesses {
+                let limit = sent_at.moment + GUESSED_ROUND_TIME_MAX;
+                call::set_deadline(Some(deadline.map_or(limit, |it| it.min(limit))));
+            }
+            let answers = call::slots(requests).await;
+            call::set_deadline(deadline);
+            for (&slot, answer) in slots.iter().zip(answers) {
+                match self.on_answer(slot, answer, sent_at.wall) {
+                    Err(AttemptError::Conflict(slots)) => conflicts.extend(slots),
+                    result => failure = failure.or(result.err()),
+                }
+            }
+            if let Some(failure) = failure {
+                return Err(failure);
+            }
+        }
+        if conflicts.is_empty() { Ok(()) } else { Err(AttemptError::Conflict(conflicts)) }
+    }
+
+    fn step_for(&self, slot: Slot) -> Replace<'_> {
+        let calls = &self.pass.slots[&slot];
+        Replace {
+            attempt: self.id.0,
+            number: self.participants.get(&slot).map_or(0, |it| it.step_count),
+            undone_count: calls.stale_count() as u32,
+            time: self.time.as_ref().map(|it| it.time),
+            calls: calls.calls_to_send(),
+        }
+    }
+
+    fn on_answer(
+        &mut self,
+        slot: Slot,
+        answer: ReplyResult,
+        sent_at: UnixMillis,
+    ) -> Result<(), AttemptError> {
+        let Some(replaced) = answer.as_deref().ok().and_then(Replaced::decode) else {
+            self.participants.entry(slot).or_default();
+            self.failed_slots.insert(slot);
+            self.is_guessing_refused |= answer.is_err();
+            let is_unreachable =
+                answer.is_err_and(|it| it.cause == Cause::Refused(Reason::Unreachable));
+            return Err(if is_unreachable {
+                AttemptError::Unreachable
+            } else {
+                AttemptError::Lost
+            });
+        };
+        let (obstacle, calls) = (replaced.obstacle, self.on_replaced(slot, replaced, sent_at));
+        calls.has_failed = matches!(obstacle, Some(Obstacle::Conflict | Obstacle::Refusal));
+        let Some((member, is_certain)) = calls.unsent.first().map(|it| (it.member, it.is_certain))
+        else {
+            return Ok(());
+        };
+        match obstacle.ok_or(AttemptError::Lost)? {
+            Obstacle::Conflict if is_certain => return Err(AttemptError::Conflict(vec![slot])),
+            Obstacle::Refusal if is_certain => self.pass.members[member].mode = Mode::Steps,
+            Obstacle::BlockedClient if member == 0 => return Err(AttemptError::Lost),
+            Obstacle::BlockedClient => self.pass.end = self.pass.end.min(member),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_replaced(&mut self, slot: Slot, answer: Replaced, sent_at: UnixMillis) -> &mut SlotCalls {
+        if answer.step_count > 0 {
+            self.participants.entry(slot).or_default().step_count = answer.step_count;
+        }
+        if let Some(time) = &mut self.time {
+            let [clock, next_expiry, last_expiry] = answer.times;
+            time.add(TimeReport { clock, next_expiry, last_expiry }, sent_at, task::now());
+        }
+        let calls = self.pass.slots.entry(slot).or_default();
+        calls.on_replaced(answer);
+        calls
+    }
+}

@@ -1,0 +1,200 @@
+//! Runs the members of an attempt on guessed replies, sends all their calls in one round, and
+//! repeats that until each has had only true replies. `docs/internals/passes.md` has the rules.
+
+use std::time::Duration;
+
+use piccolo_schema::features::RELEASE_0_6;
+use piccolo_schema::time::Moment;
+
+use super::attempt::pass::{Mode, Pass};
+use super::attempt::{Attempt, AttemptError};
+use super::executed::Executed;
+use super::forwarded::common_leader;
+use super::{Coordinator, Program, is_publish, on_copies};
+use crate::shard::features::transactions::member::is_simple;
+use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::{task, wait};
+use crate::simulation::{Path, Threshold};
+
+/// No member starts after this time, since the earlier ones and all commands on their keys wait.
+const TIME_BUDGET: Duration = Duration::from_millis(25);
+/// So many rounds are allowed even after that time. On a slow network, fewer would end every batch.
+const ROUNDS_MIN: usize = 8;
+const ROUNDS_MAX: Threshold = Threshold { normal: 16, low: 3 };
+/// More scripts that depend on each other's guesses need more rounds.
+const GUESSING_SCRIPTS_MAX: usize = 32;
+/// The shard reads its clock once per turn. So a turn ends after this CPU time of scripts.
+const SCRIPT_TIME_PER_TURN: Duration = Duration::from_millis(1);
+
+/// Whether the leaders can execute `Replace`. Beside an older member, that needs gathered leaders.
+pub(super) fn can_guess() -> bool {
+    with_shard(|it| {
+        it.env.context.members.supports(RELEASE_0_6)
+            || common_leader(it.slots, &[]) == Some(it.env.context.me)
+    })
+}
+
+/// The passes of one attempt.
+pub(super) struct Passes<'a> {
+    members: &'a [(&'a Coordinator, &'a Program<'a>)],
+    /// The result of the last run of each member that has started, until it is confirmed.
+    results: Vec<Result<Executed, AttemptError>>,
+    confirmed_count: usize,
+    /// The member whose own error has ended the attempt.
+    pub(super) failed_member: Option<usize>,
+    round_count: usize,
+    guessing_script_count: usize,
+    ends_at: Moment,
+    script_time_in_turn: Duration,
+}
+
+impl<'a> Passes<'a> {
+    /// Unless it `guesses`, the members run call by call, in one pass.
+    pub(super) fn new(
+        attempt: &mut Attempt,
+        members: &'a [(&'a Coordinator, &'a Program<'a>)],
+        guesses: bool,
+    ) -> Self {
+        let are_simple = members.iter().map(|(coordinator, program)| {
+            program.commands.iter().all(|it| is_simple(&coordinator.locator, it) || is_publish(it))
+        });
+        attempt.pass = Pass::new(are_simple, if guesses { Mode::Guesses } else { Mode::Steps });
+        members[0].0.gauges.passes.add(1);
+        Self {
+            members,
+            results: Vec::new(),
+            confirmed_count: 0,
+            failed_member: None,
+            round_count: 0,
+            guessing_script_count: 0,
+            ends_at: task::now().moment + TIME_BUDGET,
+            script_time_in_turn: Duration::ZERO,
+        }
+    }
+
+    /// Runs passes until the next member is confirmed. `None` if it is left to a later attempt,
+    /// which the first one never is. [`Attempt::end_passes`] must follow the last call.
+    pub(super) async fn next(
+        &mut self,
+        attempt: &mut Attempt,
+    ) -> Result<Option<Executed>, AttemptError> {
+        let first = self.confirmed_count;
+        while self.run(attempt, first).await? {
+            if attempt.pass.is_exact && !self.is_interrupted(first) {
+                return self.confirm(attempt).map(Some);
+            }
+            let is_late = self.round_count >= ROUNDS_MIN && task::now().moment >= self.ends_at;
+            if self.round_count >= ROUNDS_MAX.get() || is_late && first > 0 {
+                Path::LastRound.count();
+                if first > 0 {
+                    break;
+                }
+                attempt.pass.member().mode = attempt.pass.mode().max(Mode::Waits);
+                attempt.pass.end = 1;
+            }
+            let mut last = first;
+            while !self.is_interrupted(last) && self.run(attempt, last + 1).await? {
+                last += 1;
+            }
+            if !attempt.pass.is_exact {
+                attempt.send_round().await?;
+            }
+            attempt.pass.rewind();
+            self.round_count += 1;
+            self.members[0].0.gauges.passes.add(1);
+        }
+        Ok(None)
+    }
+
+    fn is_interrupted(&self, member: usize) -> bool {
+        matches!(self.results[member], Err(AttemptError::Interrupted))
+    }
+
+    fn confirm(&mut self, attempt: &mut Attempt) -> Result<Executed, AttemptError> {
+        let member = self.confirmed_count;
+        let result = self.take_result(member);
+        if matches!(result, Ok(_) | Err(AttemptError::Refused(_))) {
+            self.members[member].0.scripts.show_output(&mut attempt.pass.member().repetition);
+        }
+        self.confirmed_count += 1;
+        result.inspect(|_| attempt.confirm_calls())
+    }
+
+    fn take_result(&mut self, member: usize) -> Result<Executed, AttemptError> {
+        let result = std::mem::replace(&mut self.results[member], Err(AttemptError::Interrupted));
+        result.inspect_err(|_| self.failed_member = Some(member))
+    }
+
+    /// Adds a member to the pass. Returns false if the pass ends before it.
+    async fn run(&mut self, attempt: &mut Attempt, member: usize) -> Result<bool, AttemptError> {
+        let (pass, is_new) = (&mut attempt.pass, member == self.results.len());
+        if is_new && member < pass.end && !self.may_start(pass, member) {
+            pass.end = member;
+        }
+        if member >= pass.end || !pass.is_exact && pass.members[member].mode != Mode::Guesses {
+            return Ok(false);
+        }
+        if is_new {
+            self.results.push(Err(AttemptError::Interrupted));
+        }
+        let time = pass.members[..member].last().map_or(0, |it| it.repetition.latest_time);
+        let run = &mut pass.members[member];
+        if run.is_consistent
+            && run.mode == Mode::Guesses
+            && run.repetition.is_after(time)
+            && !self.is_interrupted(member)
+        {
+            run.repetition.latest_time = run.repetition.latest_time.max(time);
+            pass.repeat_run(member);
+            return Ok(true);
+        }
+        self.results[member] = self.execute(attempt, member, time).await;
+        Path::InterruptedRun.count_if(self.is_interrupted(member));
+        let (pass, is_last) = (&mut attempt.pass, member + 1 == self.members.len());
+        if pass.member().repetition.is_killed {
+            self.take_result(member)?;
+        }
+        // The keyspace events of a later member would precede its messages.
+        if self.members[member].0.event_classes.publishes()
+            && self.results[member].as_ref().is_ok_and(|it| !it.messages.is_empty())
+        {
+            pass.end = pass.end.min(member + 1);
+        }
+        self.guessing_script_count +=
+            usize::from(is_new && !pass.is_exact && !pass.member().is_simple);
+        self.script_time_in_turn += pass.member().repetition.duration;
+        if !is_last
+            && (self.script_time_in_turn >= SCRIPT_TIME_PER_TURN || pass.mode() == Mode::Steps)
+        {
+            self.script_time_in_turn = Duration::ZERO;
+            wait::for_next_turn().await;
+        }
+        Ok(true)
+    }
+
+    fn may_start(&self, pass: &Pass, member: usize) -> bool {
+        let is_cheap = pass.members[member].is_simple && pass.members[member].mode == Mode::Guesses;
+        member == 0
+            || is_cheap
+            || task::now().moment < self.ends_at
+                && self.guessing_script_count < GUESSING_SCRIPTS_MAX
+    }
+
+    /// Runs a member from its start, after members that have read the clock up to `time`.
+    async fn execute(
+        &self,
+        attempt: &mut Attempt,
+        member: usize,
+        time: u64,
+    ) -> Result<Executed, AttemptError> {
+        let (coordinator, program) = self.members[member];
+        let seed = coordinator.hasher.hash(&attempt.id().0)
+            ^ coordinator.hasher.hash(&member.to_le_bytes());
+        attempt.pass.begin_run(member);
+        attempt.pass.member().repetition.begin(seed, time);
+        if attempt.pass.mode() == Mode::Steps {
+            attempt.switch_to_steps().await?;
+        }
+        coordinator.run_program(attempt, program, on_copies::Plan::of(&program.commands)).await
+    }
+}

@@ -1,0 +1,82 @@
+//! The settings that commands read. A shard owns them, and each of its keyspaces borrows them.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use piccolo_schema::ids::Version;
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_schema::locator::{KeyGroups, Locator, SingleSlotDatabases};
+use piccolo_schema::time::UnixMillis;
+
+use super::{Changes, Keyspace, SizeLimits};
+use crate::bloom_defaults::BloomDefaults;
+use crate::{KeyHasher, Policy, Tables};
+
+pub(super) static DEFAULTS: CommandSettings = CommandSettings {
+    locator: Locator::new(KeyGroups::NONE, SingleSlotDatabases::NONE),
+    size_limits: SizeLimitsCell(AtomicU64::new(VALUE_BYTES_MAX as u64)),
+    policy: Policy::Refuse,
+    lacking_features: 0,
+    bloom_defaults: BloomDefaults::STANDARD,
+};
+
+/// The settings that commands read.
+#[derive(Clone, Debug)]
+pub struct CommandSettings {
+    /// Tells a command whether a key is in its slot.
+    pub locator: Locator,
+    /// The maximum value size, and the free memory.
+    pub size_limits: SizeLimitsCell,
+    /// The eviction policy.
+    pub policy: Policy,
+    /// The feature bits that some member lacks.
+    pub lacking_features: u64,
+    /// The parameters of new Bloom filters.
+    pub bloom_defaults: BloomDefaults,
+}
+
+impl Default for CommandSettings {
+    fn default() -> Self {
+        DEFAULTS.clone()
+    }
+}
+
+impl CommandSettings {
+    /// As [`Keyspace::new`], with these settings.
+    #[inline]
+    pub fn open<'a>(
+        &'a self,
+        tables: &'a mut Tables,
+        hasher: KeyHasher,
+        now: UnixMillis,
+        version: Version,
+        changes: Option<&'a mut Changes>,
+    ) -> Keyspace<'a> {
+        Keyspace {
+            settings: self,
+            // The released builders can replace these, so a keyspace has copies.
+            locator: &self.locator,
+            size_limits: SizeLimits(self.size_limits.0.load(Relaxed)),
+            policy: self.policy,
+            lacking_features: self.lacking_features,
+            ..Keyspace::new(tables, hasher, now, version, changes)
+        }
+    }
+}
+
+/// Limits that each measurement of memory updates. With a `Cell`, a keyspace would not be `Send`.
+#[derive(Debug, Default)]
+pub struct SizeLimitsCell(AtomicU64);
+
+impl SizeLimitsCell {
+    /// Sets the limits of the keyspaces that are opened from now on.
+    pub fn set(&self, limits: SizeLimits) {
+        self.0.store(limits.0, Relaxed);
+    }
+}
+
+impl Clone for SizeLimitsCell {
+    fn clone(&self) -> Self {
+        Self(self.0.load(Relaxed).into())
+    }
+}
