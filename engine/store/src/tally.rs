@@ -73,7 +73,7 @@ impl ShardTotals {
         self.led.bytes + self.followed.bytes
     }
 
-    /// A change counter: two readings are equal if no table has changed between them.
+    /// A change counter: two readings are equal if no table or leadership has changed in between.
     pub fn change_count(&self) -> u64 {
         self.change_count
     }
@@ -92,6 +92,7 @@ impl ShardTotals {
             self.record_size_change(database, leads, Size::default(), table_size(table));
         }
         self.led_slots.set(slot, leads);
+        self.change_count += 1;
         let leader_transfer_bytes = self.led.bytes.wrapping_sub(before);
         self.net_leadership_gained_bytes =
             self.net_leadership_gained_bytes.wrapping_add(leader_transfer_bytes);

@@ -21,8 +21,8 @@ const FIELD_SWEEP_INTERVAL: Duration = Duration::from_millis(2);
 /// The state of a shard's expiry sweep.
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
-    /// The index of the next slot to sweep.
-    slot_index: usize,
+    /// The next sweep starts at the first led slot from this number on.
+    next_slot: usize,
     /// Set by each tick, and by a sweep that has found many expired entries.
     pub(crate) next_sweep_at: Moment,
     /// Until when sweeps are skipped, because the last one found nothing to do.
@@ -63,13 +63,17 @@ impl Expiry {
         let (mut left, mut expired) = (SWEEP_ENTRIES_MAX, 0);
         let fields_before = env.context.counters.expired.fields.get();
         let mut first = UnixMillis(u64::MAX);
-        for _ in 0..slots.local_slots.len() {
-            let slot_index = self.slot_index;
+        // Only led slots are visited, so that the work of a cluster does not grow with its nodes.
+        for _ in 0..env.context.counters.entry_and_byte_totals.led_slots().len() {
+            let led = env.context.counters.entry_and_byte_totals.led_slots();
+            let Some(slot) = led.first_from(self.next_slot).or_else(|| led.first_from(0)) else {
+                break;
+            };
+            let slot_index = slots.slot_index(slot);
             first = first.min(slots.local_slots[slot_index].table.first_expiry().unwrap_or(first));
             // Advance even if the table was not finished; it resumes on the next visit. A large
             // table may always have expired entries.
-            self.slot_index =
-                if slot_index + 1 < slots.local_slots.len() { slot_index + 1 } else { 0 };
+            self.next_slot = slot.index() + 1;
             let (seen, deleted) = expire_in_slot(slots, env, slot_index, left);
             (left, expired) = (left.saturating_sub(seen), expired + deleted);
             if left == 0 {
@@ -226,6 +230,20 @@ mod tests {
         assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 1);
         wait(&mut shard, Duration::from_mins(1));
         assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 0);
+    }
+
+    #[test]
+    fn only_led_slots_are_swept_and_a_new_leadership_ends_the_skipping() {
+        let (mut shard, slot) = (shard(), slot_of(b"k"));
+        put(&mut shard, "k", 1);
+        for (leads, count) in [(false, 1), (true, 0)] {
+            let index = shard.slots.slot_index(slot);
+            let totals = &mut shard.env.context.counters.entry_and_byte_totals;
+            totals.set_leadership(slot, leads, &shard.slots.local_slots[index].table);
+            shard.env.context.now.wall.0 += 100;
+            shard.maintenance.expiry.sweep(&mut shard.slots, &mut shard.env);
+            assert_eq!(shard.slots.local_slots[index].table.len(), count);
+        }
     }
 
     #[test]
