@@ -304,7 +304,9 @@ fn locks_in_many_slots_last_as_long_as_the_coordinator_reaches_their_shard() {
         cluster.run();
         let client = cluster.client(B);
         cluster.pause(requests(B, A));
-        let script = "redis.call('mset',unpack(ARGV))return(redis.call('incr','k'))";
+        // After COPY nothing is guessed, and so a step may wait for over a second.
+        let script = "redis.call('copy',ARGV[1],ARGV[3])\
+            redis.call('mset',unpack(ARGV))return(redis.call('incr','k'))";
         call(&mut cluster, client, &format!("EVAL {script} 2 k a {}", pairs.join(" ")));
         if is_cut_off {
             cluster.pause(requests(B, C));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use piccolo_command::script::gauges::ScriptKind;
-use piccolo_schema::features::RELEASE_0_5;
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::key_slot::slot_of;
 
 use super::{begin, cluster, gauges, results, round_trips, run, send, settle, wait_millis};
@@ -12,8 +12,9 @@ use crate::shard::tests::cluster::{A, B, C, Cluster, Connection, replies, reques
 const TEN_CALLS: &str = "EVAL for\ti=1,10\tdo\tredis.call('INCR',KEYS[1+i%2])end\treturn(1) 2 a b";
 /// Waits for a slot without a leader.
 const STALLED: &str = "EVAL redis.call('INCR','a')return(redis.call('INCR','x')) 2 a b";
-/// Runs at `C`, and takes 30 round trips to `A`.
-const LONG: &str = "EVAL for\ti=1,30\tdo\tlocal\tn=redis.call('INCR','k')end\treturn(1) 2 a b";
+/// Runs at `C`, and takes 30 round trips to `A`, because no reply is guessed after COPY.
+const LONG: &str = "EVAL redis.call('COPY','a','b')\
+    for\ti=1,30\tdo\tlocal\tn=redis.call('INCR','k')end\treturn(1) 2 a b";
 
 /// Sends [`LONG`] to `B`, whose requests time out after a second.
 fn begin_long_script() -> (Cluster, Connection) {
@@ -37,7 +38,7 @@ fn make_round_trips(cluster: &mut Cluster, count: usize) {
 fn the_calls_of_a_forwarded_script_take_no_round_trips() {
     assert!(round_trips(&mut cluster(), &[B], |_| TEN_CALLS.into()) <= 4.0);
     let mut mixed = cluster();
-    mixed.disable_feature(RELEASE_0_5);
+    mixed.disable_feature(RELEASE_0_5 | RELEASE_0_6);
     assert!(round_trips(&mut mixed, &[B], |_| TEN_CALLS.into()) >= 10.0);
 }
 
@@ -116,7 +117,8 @@ fn a_forwarded_transaction_does_not_commit_after_its_link_has_broken() {
             shard.clients.hot_slots.update(slot, &[slot], shard.env.context.now.moment);
         }
         cluster.pause(replies(A, C));
-        let script = "EVAL return(redis.call('INCRBY','a',redis.call('INCR','k'))) 2 a b";
+        // The guess is 1, so only the true reply makes the script lock `a`.
+        let script = "EVAL return(redis.call('INCRBY','k',2)==2)and(redis.call('INCR','a')) 2 a b";
         let client = begin(&mut cluster, B, script);
         settle(&mut cluster);
         assert_eq!(gauges(&mut cluster, C).hot_slots.get(), u64::from(is_hot));

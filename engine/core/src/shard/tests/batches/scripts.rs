@@ -2,7 +2,7 @@
 
 use piccolo_command::function::stored;
 use piccolo_command::pubsub::directory;
-use piccolo_schema::features::RELEASE_0_5;
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::key_slot::slot_of;
 
 use super::hot_slot::{counts, mark_hot, run_all, submit_all};
@@ -83,13 +83,15 @@ fn a_script_whose_undeclared_slot_has_no_leader_fails_alone() {
     let [other, unserved] = submit_all(&mut cluster, [&increments(), &script("INCR x, INCR k")]);
     wait_millis(&mut cluster, 1500);
     assert_eq!(results(&mut cluster, other), "*2 :1 :1");
-    wait_millis(&mut cluster, 6000);
+    wait_millis(&mut cluster, 7000);
     assert!(results(&mut cluster, unserved).starts_with("-CLUSTERDOWN"));
 }
 
 #[test]
 fn no_script_starts_after_the_time_budget_of_its_batch() {
     let mut cluster = cluster();
+    // With guesses, all members would start at once.
+    cluster.disable_feature(RELEASE_0_6);
     cluster.pause(replies(C, A));
     let clients = submit_all(&mut cluster, [&increments()[..]; 3]);
     wait_millis(&mut cluster, 50);

@@ -223,13 +223,12 @@ impl Attempt {
             self.participants.entry(slot).or_default();
             self.failed_slots.insert(slot);
             self.is_guessing_refused |= answer.is_err();
-            let is_unreachable =
-                answer.is_err_and(|it| it.cause == Cause::Refused(Reason::Unreachable));
-            return Err(if is_unreachable {
-                AttemptError::Unreachable
-            } else {
-                AttemptError::Lost
-            });
+            let is_certain = self.pass.slots[&slot].unsent.first().is_some_and(|it| it.is_certain);
+            return Err(answer.err().map_or(AttemptError::Lost, |failure| match failure.cause {
+                Cause::Refused(Reason::Unreachable) => AttemptError::Unreachable,
+                Cause::Refused(Reason::Busy) if is_certain => failure.into(),
+                _ => AttemptError::Lost,
+            }));
         };
         let (obstacle, calls) = (replaced.obstacle, self.on_replaced(slot, replaced, sent_at));
         calls.has_failed = matches!(obstacle, Some(Obstacle::Conflict | Obstacle::Refusal));
