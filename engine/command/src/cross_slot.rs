@@ -44,9 +44,9 @@ pub enum CrossSlotPlan {
     MoveElement,
     /// SMOVE: a removal and an addition.
     MoveMember,
-    /// MSETNX: EXISTS, then MSET.
+    /// MSETNX: a check that no key exists, then MSET.
     SetIfNoneExist,
-    /// MSETEX: EXISTS if it has a condition, then an MSETEX without it in each slot.
+    /// MSETEX: a check of its condition, then an MSETEX without it in each slot.
     SetMany,
     /// LCS and PFCOUNT: run on [`Copies`] of their keys.
     ReadCopies,

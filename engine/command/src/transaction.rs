@@ -1,4 +1,5 @@
-//! The internal commands that implement WATCH and SELECT within a transaction.
+//! The internal commands that implement WATCH and SELECT within a transaction. As in Redis, they
+//! count no hit or miss.
 
 use piccolo_resp::{Args, Reply, number};
 use piccolo_store::keyspace::Keyspace;
@@ -11,11 +12,13 @@ pub(super) fn expect(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     let Some(token) = number::parse_u64(args.get(2)) else {
         return BadArgument::NotAnInteger.write(reply);
     };
+    keyspace.set_reading(false);
     reply.integer(keyspace.is_unmodified(key_at(args, keyspace, 1), token).into());
 }
 
 /// `VERSION key`: [watches](Keyspace::watch) the key, and returns its token as a signed number.
 pub(super) fn version(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    keyspace.set_reading(false);
     reply.integer(keyspace.watch(key_at(args, keyspace, 1)).cast_signed());
 }
 

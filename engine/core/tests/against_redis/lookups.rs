@@ -58,6 +58,23 @@ fn results_above_the_transfer_limit_count_the_hits_and_misses_of_redis() {
     compare("large-lookups", &setup, &commands);
 }
 
+#[test]
+#[ignore = "needs redis-server"]
+fn the_checks_before_writes_count_the_hits_and_misses_of_redis() {
+    let setup = ["RPUSH list 1 2 3", "SADD set 1", "SET text x"].map(line);
+    let commands = [
+        "LMOVE list other LEFT RIGHT",
+        "RPOPLPUSH none text",
+        "SMOVE set few 1",
+        "SMOVE none text 1",
+        "MSETNX a 1 b 2",
+        "RENAMENX a b",
+        "COPY text copy",
+        "COPY none text",
+    ];
+    compare("checks", &setup, &commands);
+}
+
 /// Runs each command alone, in MULTI and in a script, with notifications off and on.
 fn compare(name: &str, setup: &[Words], commands: &[&str]) {
     let redis = Redis::start(name);

@@ -6,12 +6,13 @@ use piccolo_schema::shard_message::batch_step::{Replace, Replaced};
 use super::Slots;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::backup::leader::Backups;
+use crate::shard::features::blocking::leader::holds::do_locks_delay_take;
 use crate::shard::features::messaging::leader::{ClientsRequest, add_standing_request};
 use crate::shard::features::transactions::leader::Participant;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::{Direct, READY};
-use crate::shard::protocol::step::{Commands, Condition, Run, Step, StepAnswer};
+use crate::shard::protocol::step::{Commands, Condition, Run, RunMode, Step, StepAnswer};
 use crate::shard::protocol::{Kind, backup, with_args};
 
 impl Slots {
@@ -105,6 +106,11 @@ impl Slots {
                 if !self.is_met(env, commands.condition, work.head.slot) =>
             {
                 return env.reply(requester, StepAnswer::Skipped.encode());
+            }
+            Step::Run(Run { mode: RunMode::Unlocked, .. })
+                if do_locks_delay_take(self, env, work.head.slot) =>
+            {
+                return env.reply(requester, StepAnswer::Conflict.encode());
             }
             _ => {}
         }

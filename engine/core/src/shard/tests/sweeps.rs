@@ -221,6 +221,22 @@ fn a_count_includes_a_transaction_from_its_reply_on() {
 }
 
 #[test]
+fn a_transaction_lists_no_key_that_a_woken_client_is_about_to_empty() {
+    let (mut cluster, waiter) = cluster_of_all_slots();
+    let client = cluster.client(B);
+    cluster.send(waiter, &["BLPOP", KEY, "0"]);
+    cluster.pause(requests(C, A));
+    assert_eq!(call(&mut cluster, client, &["RPUSH", KEY, "job"]).0, ":1");
+    // This lock delays the pop.
+    let read = ["GET", &format!("{{{KEY}}}other")];
+    for words in [&["MULTI"][..], &read, &["KEYS", "*"]] {
+        call(&mut cluster, client, words);
+    }
+    assert_eq!(call(&mut cluster, client, &["EXEC"]).0, "");
+    assert_eq!(cluster.finish(client), b"*2\r\n$-1\r\n*0\r\n");
+}
+
+#[test]
 fn a_slot_is_readable_only_until_its_lease_ends() {
     let mut cluster = Cluster::new();
     for node in [A, B, C] {

@@ -32,13 +32,11 @@ const COMMANDS: &str = "GET $c; INCR $c; INCRBY $c #; SET $c #; SET $c # NX GET;
     RPOP $l 2; LLEN $l; LRANGE $l 0 -1; LREM $l 1 #; LSET $l 0 #; HSET $h # #; HGET $h #; \
     HINCRBY $h # 1; HDEL $h #; HMGET $h # #; SADD $s # #; SREM $s #; SISMEMBER $s #; \
     ZADD $z # #; ZINCRBY $z 1.5 #; ZSCORE $z #; ZPOPMIN $z; ZRANGE $z 0 -1 WITHSCORES; DEL $l; \
-    DEL $c $l $z; EXISTS $h $s $l; TYPE $z";
-/// Across slots, these first read their keys, which counts as hits and misses.
-const TRANSFERS: &str = "LMOVE $l $l LEFT RIGHT; LMOVE $l $l RIGHT RIGHT; RPOPLPUSH $l $l; \
-    SMOVE $s $s #; RENAME $l $l; RENAME $c $c; COPY $h $h REPLACE; SUNIONSTORE $s $s $s; \
-    MSETNX $c # $c #";
-/// `KEYS` does not wait for the pops of blocked clients, so it omits their keys.
-const UNORDERED_COMMANDS: &str = "SMEMBERS $s; HKEYS $h; KEYS [chs]?";
+    DEL $c $l $z; EXISTS $h $s $l; TYPE $z; LMOVE $l $l LEFT RIGHT; LMOVE $l $l RIGHT RIGHT; \
+    RPOPLPUSH $l $l; SMOVE $s $s #; MSETNX $c # $c #";
+/// The sources of COPY and SUNIONSTORE count as hits and misses only across slots.
+const TRANSFERS: &str = "RENAME $l $l; RENAME $c $c; COPY $h $h REPLACE; SUNIONSTORE $s $s $s";
+const UNORDERED_COMMANDS: &str = "SMEMBERS $s; HKEYS $h; KEYS [chs]?; KEYS [lz]?";
 
 pub(super) struct Programs {
     rng: Xoshiro256PlusPlus,
@@ -105,7 +103,7 @@ impl Programs {
     fn templates(&mut self) -> &'static str {
         match self.below(80) {
             0 => "PUBLISH news #",
-            1..10 if self.has_transfers => TRANSFERS,
+            1..6 if self.has_transfers => TRANSFERS,
             _ => COMMANDS,
         }
     }

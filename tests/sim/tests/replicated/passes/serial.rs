@@ -105,8 +105,7 @@ impl Comparison {
                 self.send(worker, POPS);
             }
         }
-        // The check that aborts a transaction counts as a hit or miss only in one slot.
-        for &watcher in if self.programs.has_transfers { &WATCHERS[..] } else { &[] } {
+        for watcher in WATCHERS {
             // A change to another key of its slot can abort the watcher of an absent key.
             let key = self.programs.expand("$c");
             self.send(watcher, &format!("SET {key} 0 NX"));

@@ -8,7 +8,9 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 
 use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
+use crate::shard::features::messaging::leader::wake_waiters;
 use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::backup::is_merge;
@@ -157,6 +159,15 @@ pub(crate) fn footprint_of<'a>(work: &SlotWorkRequest<'a>) -> Option<Footprint<'
         | Kind::Direct
         | Kind::FollowerRead => None,
     }
+}
+
+/// Whether locks delay the take of a client that a committed write has woken. A step of KEYS would
+/// list the key that this client empties. If that step waited, it could deadlock.
+pub(crate) fn do_locks_delay_take(replicas: &mut Replicas, env: &ShardEnv, slot: Slot) -> bool {
+    wake_waiters(replicas, env);
+    replicas.local_slots[replicas.slot_index(slot)].has_locked_keys()
+        && is_held(replicas, slot, &Footprint::WholeSlot)
+        && replicas.observers.standing.as_ref().is_some_and(|it| !it.waiters.has_batch_in(slot))
 }
 
 /// Whether a footprint in `slot` has a held key.

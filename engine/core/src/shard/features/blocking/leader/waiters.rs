@@ -420,6 +420,11 @@ impl Waiters {
         woken
     }
 
+    /// Whether a batch has woken a client of this slot.
+    pub(super) fn has_batch_in(&self, slot: Slot) -> bool {
+        self.batches.keys().any(|index| self.queues[self.all[*index].queues[0]].id.0 == slot)
+    }
+
     /// The batch that waits for a waiter's take. Only the first call returns it.
     pub(crate) fn take_batch(&mut self, index: usize) -> Option<AttemptId> {
         let (batch, is_waiting) = self.batches.get_mut(&index)?;

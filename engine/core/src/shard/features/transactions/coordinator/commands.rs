@@ -1,7 +1,8 @@
 //! Runs one command or script of a transaction, as commands on single slots.
 //!
 //! As in Redis, a command that replies with an error has changed nothing. So each plan makes all
-//! its checks before its first write.
+//! its checks before its first write. It checks a key with a write command that changes nothing,
+//! such as `LPOP key 0`. A read would count as a hit or miss, and could send a `keymiss` event.
 
 mod deferred;
 mod sets;
@@ -26,6 +27,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
+use piccolo_schema::link::RequestKind;
 use piccolo_store::collection::{Kind, OwnedCollection};
 
 use super::attempt::guesses::ScriptKeys;
@@ -69,6 +71,9 @@ const CALLS_BEFORE_DEFERRING: Threshold = Threshold { normal: 16, low: 1 };
 
 /// As in Redis, RENAME needs no free memory. But a larger value could overfill another node.
 const RENAMED_WHEN_FULL_BYTES_MAX: usize = 4 * TransferSize::MAX.bytes;
+
+/// The most keys whose existence one step checks. It fits in a frame, however long they are.
+const PROBED_KEYS_MAX: usize = 256;
 
 /// A reply, which may be an error; or the end of the attempt.
 type Outcome = Result<Vec<u8>, AttemptError>;
@@ -361,12 +366,18 @@ impl Call<'_> {
             Err(text) => return Ok(error_reply(text)),
         };
         let source_database = std::mem::replace(&mut self.database, database);
-        if !replaces && self.exists(to).await? {
+        let is_taken = !replaces && self.exists(to).await?;
+        // An older member would send the whole value, which may be too large.
+        if is_taken && !can_page() {
             return Ok(b":0\r\n".into());
         }
         self.database = source_database;
-        let source = self.values().open_one(from, MESSAGE_BYTES.get(), Lookup::Counted).await?;
+        let bytes_max = if is_taken { 0 } else { MESSAGE_BYTES.get() };
+        let source = self.values().open_one(from, bytes_max, Lookup::Counted).await?;
         if !source.exists() {
+            self.values().notify(from, &[(b'm', "keymiss")]).await?;
+        }
+        if is_taken || !source.exists() {
             return Ok(b":0\r\n".into());
         }
         if source.is_complete() {
@@ -381,8 +392,34 @@ impl Call<'_> {
         Ok(b":1\r\n".into())
     }
 
+    /// How many of the command's keys exist.
+    async fn count_existing_keys(&mut self) -> Result<usize, AttemptError> {
+        let keys = self.command.keys(&self.args).map(|index| self.args.get(index));
+        self.count_existing(keys.collect()).await
+    }
+
     async fn exists(&mut self, key: &[u8]) -> Result<bool, AttemptError> {
-        Ok(self.run_commands([&[b"EXISTS", key]]).await?[0] == b":1\r\n")
+        Ok(self.count_existing(vec![key]).await? > 0)
+    }
+
+    /// A repeated key counts again. `RENAMENX key key` replies 0 exactly if the key exists.
+    async fn count_existing(&mut self, keys: Vec<&[u8]>) -> Result<usize, AttemptError> {
+        let request = |keys: &[&[u8]]| {
+            let body = keys.iter().flat_map(|key| encode_command(&[b"RENAMENX", key, key]));
+            SlotRequest {
+                kind: RequestKind::Unit,
+                ..self.request(self.slot_of(keys[0]), body.collect())
+            }
+        };
+        let by_slot =
+            values::group_by_slot(&self.coordinator.locator, self.database, keys.into_iter());
+        let requests =
+            by_slot.iter().flat_map(|it| it.chunks(PROBED_KEYS_MAX)).map(request).collect();
+        let count = |reply: Vec<u8>| {
+            let count = value::array_items(&reply).map(|it| it.filter_map(value::integer).count());
+            count.ok_or_else(|| Failure::of_command(reply).into())
+        };
+        self.run_all(requests).await?.into_iter().map(count).sum()
     }
 
     /// Runs LMOVE or RPOPLPUSH between lists in different slots.
@@ -394,55 +431,33 @@ impl Call<'_> {
         let is_left = |index| args.get(index).eq_ignore_ascii_case(b"left");
         let (from_left, to_left) =
             if args.len() < 5 { (false, true) } else { (is_left(3), is_left(4)) };
-        let (index, pop): (&[u8], &[u8]) =
-            if from_left { (b"0", b"LPOP") } else { (b"-1", b"RPOP") };
+        let pop = if from_left { b"LPOP" } else { b"RPOP" };
         let (from, to, push) =
             (args.get(1), args.get(2), if to_left { b"LPUSH" } else { b"RPUSH" });
-        let [found, length] =
-            self.run_commands([&[b"LINDEX", from, index], &[b"LLEN", to]]).await?;
-        let Some(element) = value::bulk(&found) else {
-            return Ok(if is_error(&found) { found } else { reply_if_empty });
-        };
-        if is_error(&length) {
-            return Ok(length);
+        let type_check = self.run_command(&[b"LPOP", to, b"0"]).await?;
+        if is_error(&type_check) {
+            return Ok(if self.exists(from).await? { type_check } else { reply_if_empty });
         }
-        self.write_all(vec![self.command(&[push, to, element]), self.command(&[pop, from])])
-            .await?;
-        Ok(found)
+        let popped = self.run_command(&[pop, from]).await?;
+        let Some(element) = value::bulk(&popped) else {
+            return Ok(if is_error(&popped) { popped } else { reply_if_empty });
+        };
+        self.write_all(vec![self.command(&[push, to, element])]).await?;
+        Ok(popped)
     }
 
     /// Runs SMOVE between sets in different slots.
     async fn move_member(&mut self) -> Outcome {
         let [from, to, member] = [1, 2, 3].map(|index| self.args.get(index));
-        let [source_size, is_member, size] = self
-            .run_commands([&[b"SCARD", from], &[b"SISMEMBER", from, member], &[b"SCARD", to]])
-            .await?;
-        if value::integer(&source_size).is_some_and(|size| size > 0) && is_error(&size) {
-            return Ok(size);
+        let type_check = self.run_command(&[b"SPOP", to, b"0"]).await?;
+        if is_error(&type_check) {
+            return Ok(if self.exists(from).await? { type_check } else { count_reply(0) });
         }
-        if is_member == b":1\r\n" {
-            self.write_all(vec![
-                self.command(&[b"SREM", from, member]),
-                self.command(&[b"SADD", to, member]),
-            ])
-            .await?;
+        let removed = self.run_command(&[b"SREM", from, member]).await?;
+        if removed == b":1\r\n" {
+            self.write_all(vec![self.command(&[b"SADD", to, member])]).await?;
         }
-        Ok(is_member)
-    }
-
-    /// How many of the command's keys exist. A repeated key counts again.
-    async fn count_existing_keys(&mut self) -> Result<usize, AttemptError> {
-        let keys = self.command.keys(&self.args).map(|index| self.args.get(index));
-        let exists = |keys: Vec<&[u8]>| self.command(&[&[&b"EXISTS"[..]], &keys[..]].concat());
-        let requests = values::group_by_slot(&self.coordinator.locator, self.database, keys)
-            .into_iter()
-            .map(exists)
-            .collect();
-        let replies = self.run_all(requests).await?;
-        let count = |reply: Vec<u8>| {
-            value::integer(&reply).map(|it| it as usize).ok_or(Failure::of_command(reply).into())
-        };
-        replies.into_iter().map(count).sum()
+        Ok(removed)
     }
 
     /// Runs MSETEX across slots.
@@ -566,14 +581,9 @@ impl Call<'_> {
         Values::new(self.coordinator, self.attempt, self.database, self.format)
     }
 
-    /// Runs commands whose first argument is their only key, in one round.
-    async fn run_commands<const N: usize>(
-        &mut self,
-        commands: [&[&[u8]]; N],
-    ) -> Result<[Vec<u8>; N], AttemptError> {
-        let requests = commands.map(|words| self.command(words));
-        let mut replies = self.run_all(requests.into()).await?.into_iter();
-        Ok(std::array::from_fn(|_| replies.next().unwrap_or_default()))
+    /// Runs a command whose first argument is its only key.
+    async fn run_command(&mut self, words: &[&[u8]]) -> Outcome {
+        Ok(self.run_all(vec![self.command(words)]).await?.swap_remove(0))
     }
 
     /// Runs requests under the attempt's locks, keeps their writes, and returns their replies.
