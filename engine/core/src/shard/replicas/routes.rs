@@ -3,6 +3,7 @@
 
 mod table;
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use piccolo_ring::group::{Group, Lane};
@@ -33,8 +34,8 @@ pub(crate) struct Routes {
     /// For each range of slots, the XOR of the hashes of its routes. Nodes compare them.
     digests: [u64; ROUTE_RANGES],
     change_count: u64,
-    /// `None` until the first sweep.
-    slots_by_leader: Option<BTreeMap<NodeId, SlotSet>>,
+    /// Empty until the first sweep.
+    slots_by_leader: OnceCell<BTreeMap<NodeId, SlotSet>>,
     /// Slots whose requests this shard executes or holds, regardless of their routes.
     slots_served_or_held_here: SlotSet,
     /// How often a slot has entered or left `slots_served_or_held_here`.
@@ -48,7 +49,7 @@ impl Default for Routes {
             table: RouteTable::default(),
             digests: [0; ROUTE_RANGES],
             change_count: 0,
-            slots_by_leader: None,
+            slots_by_leader: OnceCell::new(),
             slots_served_or_held_here: SlotSet::default(),
             handled_here_change_count: 0,
         }
@@ -76,7 +77,7 @@ impl Routes {
         *digest ^= route_hash(&known) ^ route_hash(route);
         self.table.set(*route);
         self.change_count += 1;
-        if let Some(by_leader) = &mut self.slots_by_leader {
+        if let Some(by_leader) = self.slots_by_leader.get_mut() {
             let of_former = by_leader.entry(known.leader).or_default();
             of_former.remove(route.slot);
             if of_former.is_empty() {
@@ -88,8 +89,8 @@ impl Routes {
     }
 
     /// The slots of each known leader. The others are under [`NodeId::NONE`].
-    pub(crate) fn slots_by_leader(&mut self) -> &BTreeMap<NodeId, SlotSet> {
-        self.slots_by_leader.get_or_insert_with(|| {
+    pub(crate) fn slots_by_leader(&self) -> &BTreeMap<NodeId, SlotSet> {
+        self.slots_by_leader.get_or_init(|| {
             let mut by_leader = BTreeMap::<_, SlotSet>::new();
             for slot in Slot::all() {
                 by_leader.entry(self.table.get(slot).leader).or_default().insert(slot);

@@ -32,6 +32,9 @@ pub(crate) fn swept_slots(
     kind: &SweepKind,
 ) -> Option<SlotSet> {
     (listener_kind == ListenerKind::Cluster).then(|| {
+        if context.conditions.slot_listing.is_none() {
+            return slots.routes.slots_by_leader().get(&context.me).cloned().unwrap_or_default();
+        }
         let tagged = pattern_of(kind).filter(|it| hashtag(it) != *it).map(slot_of);
         let is_swept = |&slot: &Slot| {
             let leader = slots.routes.get(slot).leader;
