@@ -28,8 +28,8 @@ SLACK = Cost(instructions=30_000, logged_bytes=1000)
 # Background work and amortized costs add to some counts. Real growth shows in all of them.
 ATTEMPTS = 8
 NOT_IN_MULTI = {"watch", "migrate"}
-# Visiting each of the 16,384 slots takes more.
-SWEEP_INSTRUCTIONS_MAX = 600_000
+# SCAN takes about 250,000. A visit to each of the 16,384 slots adds about 750,000.
+SWEEP_INSTRUCTIONS_MAX = 350_000
 
 
 def rows_with_keys(table: Any) -> Iterator[tuple[str, list[bytes]]]:
