@@ -2,6 +2,7 @@
 //! [task](super::coordinator::pipelined) then runs in batches. Any other command waits until all of
 //! them are answered, as it would for each alone.
 
+use piccolo_command::script::declared_keys;
 use piccolo_command::{Command, Place, SessionCommand};
 use piccolo_schema::features::TRANSACTION_BATCHES;
 use piccolo_schema::ids::Slot;
@@ -56,7 +57,11 @@ impl PipelineBatch {
             Place::Session(SessionCommand::Multi | SessionCommand::Exec) => true,
             Place::Slot(_) | Place::Split(..) => is_queued,
             Place::Script(_) => {
-                !is_queued && call.slot.zip(self.last_slot).is_none_or(|(own, last)| own == last)
+                // A script without declared keys starts when it is dispatched.
+                let keys = declared_keys(call.args.get(2), call.args.len());
+                !is_queued
+                    && (call.slot.is_some() || keys.is_ok_and(|it| !it.is_empty()))
+                    && call.slot.zip(self.last_slot).is_none_or(|(own, last)| own == last)
             }
             _ => is_queued && is_publish(call.command),
         }

@@ -18,6 +18,7 @@ use crate::shard::features::transactions::dispatch::coordinator;
 use crate::shard::features::transactions::member::{BATCH_MEMBERS_MAX, Member};
 use crate::shard::features::transactions::pipeline::PipelinedMember;
 use crate::shard::features::transactions::plan::{EarlierAttempts, PipelinePlan, plan_pipeline};
+use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, ReplyResult, cause_of};
@@ -51,6 +52,16 @@ fn is_write_for_pause(member: &Member) -> bool {
         let (scripts, now) = (&shard.slots.scripts, shard.now());
         script.with_args(|args| scripts.declares_no_writes(script.command, args.get(1), true, now))
     }) != Ok(true)
+}
+
+/// Such a call works only in one slot, so the script must be tried there.
+fn may_call_from_callback(script: &QueuedCommand) -> bool {
+    let names = ["coroutine", "foreach", "gsub", "metatable", "sort", "xpcall"];
+    script.command.calls_function()
+        || script.with_args(|args| {
+            let source = String::from_utf8_lossy(args.get(1));
+            names.iter().any(|name| source.contains(name))
+        })
 }
 
 struct Runner {
@@ -200,7 +211,10 @@ impl Runner {
 
     fn mark_leaving_scripts(&mut self, leaves_slot: impl Fn(&Program<'_>) -> bool) {
         for PipelinedMember { member, .. } in &mut self.members {
-            member.leaves_slot |= member.script().is_some() && leaves_slot(&Program::of(member));
+            member.leaves_slot |= member.slot().is_some()
+                && member.script().is_some_and(|it| {
+                    leaves_slot(&Program::of(member)) && !may_call_from_callback(it)
+                });
         }
     }
 
