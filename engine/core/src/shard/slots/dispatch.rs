@@ -102,9 +102,7 @@ impl Slots {
                 );
                 return self.observers.publications.leaderships_of_step.clear();
             }
-            Step::Try(commands) | Step::Run(Run { commands, .. })
-                if !self.is_met(env, commands.condition, work.head.slot) =>
-            {
+            _ if self.is_skipped(env, &step, work.head.slot) => {
                 return env.reply(requester, StepAnswer::Skipped.encode());
             }
             Step::Run(Run { mode: RunMode::Unlocked, .. })
@@ -146,13 +144,17 @@ impl Slots {
         self.backups_with_leader(env, slot).1.replace_at_once(step)
     }
 
-    fn is_met(&mut self, env: &mut ShardEnv, condition: Condition, slot: Slot) -> bool {
-        match condition {
-            Condition::Always => true,
-            Condition::NoBlockedClient => {
-                !self.backups_with_leader(env, slot).1.has_blocked_client()
+    /// Whether a step has a condition that is not met.
+    fn is_skipped(&mut self, env: &mut ShardEnv, step: &Step<'_>, slot: Slot) -> bool {
+        match *step {
+            Step::Run(Run { id, commands, .. }) => {
+                commands.condition == Condition::NoBlockedClient
+                    && self.backups_with_leader(env, slot).1.has_blocked_client(id)
             }
-            Condition::InSequence(position) => self.sequences.is_next(position),
+            Step::Try(Commands { condition: Condition::InSequence(position), .. }) => {
+                !self.sequences.is_next(position)
+            }
+            _ => false,
         }
     }
 

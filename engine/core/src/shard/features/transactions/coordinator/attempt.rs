@@ -142,7 +142,7 @@ pub(super) struct Attempt {
     pub(super) is_guessing_refused: bool,
     /// The slots of the running member's steps and confirmed calls, and whether it has written each.
     pub(super) used_slots: BTreeMap<Slot, bool>,
-    /// The slots that refuse its `Run` steps while a client is blocked in them.
+    /// The slots that refuse a member's first `Run` step while a blocked client comes first.
     pub(super) slots_without_waiters: BTreeSet<Slot>,
     /// The slots that have not run its commands.
     pub(super) failed_slots: BTreeSet<Slot>,
@@ -242,6 +242,8 @@ impl Attempt {
         let (slots, mut steps) =
             (requests.iter().map(|it| it.slot).collect::<Vec<_>>(), Vec::new());
         for SlotRequest { slot, database, kind, body, .. } in requests {
+            let follows_member =
+                self.slots_without_waiters.contains(&slot) && !self.used_slots.contains_key(&slot);
             let mut number = 0;
             if mode != RunMode::Unlocked {
                 let participant = self.participants.entry(slot).or_default();
@@ -250,11 +252,8 @@ impl Attempt {
                 participant.is_needed = true;
                 self.used_slots.entry(slot).or_default();
             }
-            let condition = if self.slots_without_waiters.contains(&slot) {
-                Condition::NoBlockedClient
-            } else {
-                Condition::Always
-            };
+            let condition =
+                if follows_member { Condition::NoBlockedClient } else { Condition::Always };
             let commands = Commands { kind, format, body: &body, condition };
             let Self { id, ignores_memory, .. } = *self;
             let run = Run { id, number, mode, ignores_memory, time, commands };

@@ -37,7 +37,7 @@ struct Runner {
     slot: Slot,
     /// If not, the senders are directed to the slot's leader, where other transactions may wait.
     leads_slot: bool,
-    /// Members that were rolled back form a batch of their own, so that none runs many times.
+    /// Is lower after a batch has rolled members back, so that none runs many times.
     members_max: usize,
 }
 
@@ -68,7 +68,12 @@ impl Runner {
             if can_run { coordinator.execute_batch(&mut batch).await } else { batch.failed() };
         match &outcome {
             Outcome::Rejected(at @ 1.., _) => self.members_max = *at,
-            Outcome::Committed(replies) => advance_sequences(&submissions[..replies.len()]),
+            Outcome::Committed(replies) => {
+                advance_sequences(&submissions[..replies.len()]);
+                if replies.len() < submissions.len() {
+                    self.members_max = BATCH_MEMBERS_MAX.min(2 * replies.len());
+                }
+            }
             _ => {}
         }
         let mut is_answered = with_queues(|queues, env| match &outcome {

@@ -11,7 +11,7 @@ use piccolo_command::blocking::take::Receipt;
 use piccolo_command::blocking::{Awaited, Blocking};
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::RELEASE_0_5;
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::shard_message::BlockedClients;
 
@@ -113,15 +113,17 @@ fn is_waiting(replicas: &Replicas, wait: RequestKey) -> bool {
 
 impl Participant<'_> {
     /// Whether a client would have to be served before a command that follows a write.
-    pub(crate) fn has_blocked_client(&mut self) -> bool {
+    pub(crate) fn has_blocked_client(&mut self, id: AttemptId) -> bool {
+        let mut holders = Locks::of(self.local_slot()).into_iter().flat_map(|it| &it.holders);
+        // Otherwise one step may have the commands of several members.
+        if holders.any(|it| it.id == id && !it.writes.records.is_empty())
+            && self.env.context.members.supports(RELEASE_0_6)
+        {
+            return self.serve_blocked_clients(id).is_some();
+        }
         let holders = Locks::of(self.local_slot()).into_iter().flat_map(|it| &it.holders);
         holders.flat_map(|it| it.woken_clients.unserved()).next().is_some()
-            || self
-                .replicas
-                .observers
-                .standing
-                .as_ref()
-                .is_some_and(|it| it.has_waiter_in(self.slot))
+            || self.replicas.observers.standing.iter().any(|it| it.has_waiter_in(self.slot))
     }
 
     /// The answer for a batch of release 0.5.0, which ends if a client can be served.
