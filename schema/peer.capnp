@@ -126,6 +126,7 @@ struct Replace {
   undoneCount @2 :UInt32;    # how many earlier calls it rolls back first
   time @3 :UInt64;           # in Unix milliseconds; 0 for the leader's own
   calls @4 :List(Call);
+  replyBytesMax @5 :UInt32;  # past so many bytes of replies, only certain calls run
 
   struct Call {
     body @0 :Data;           # RESP

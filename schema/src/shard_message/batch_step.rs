@@ -27,6 +27,8 @@ pub struct Replace<'a> {
     pub undone_count: u32,
     pub time: Option<UnixMillis>,
     pub calls: Vec<Call<'a>>,
+    /// Past so many bytes of replies, only certain calls run.
+    pub reply_bytes_max: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -114,6 +116,7 @@ impl<'a> Replace<'a> {
             to.set_attempt(&self.attempt);
             to.set_number(self.number);
             to.set_undone_count(self.undone_count);
+            to.set_reply_bytes_max(self.reply_bytes_max);
             to.set_time(self.time.map_or(0, |it| it.0));
             let mut list = to.init_calls(self.calls.len() as u32);
             for (at, Call { body, options, is_certain }) in (0..).zip(&self.calls) {
@@ -149,6 +152,7 @@ impl<'a> Replace<'a> {
             undone_count: from.get_undone_count(),
             time: Some(UnixMillis(from.get_time())).filter(|it| it.0 > 0),
             calls: from.get_calls().ok()?.iter().map(read_call).collect::<Option<_>>()?,
+            reply_bytes_max: from.get_reply_bytes_max(),
         })
     }
 }
@@ -256,7 +260,14 @@ mod tests {
             Call { body: b"command", options, is_certain: bit == 5 }
         };
         let (time, calls) = (Some(UnixMillis(3)), (0..6).map(call).collect());
-        let replace = Replace { attempt: [7; 26], number: 1, undone_count: 2, time, calls };
+        let replace = Replace {
+            attempt: [7; 26],
+            number: 1,
+            undone_count: 2,
+            time,
+            calls,
+            reply_bytes_max: 4,
+        };
         assert_eq!(BatchStep::decode(&replace.encode()), Some(BatchStep::Replace(replace)));
 
         let (sequence, body) = ([7; 26], b"command");

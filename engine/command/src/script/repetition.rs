@@ -29,6 +29,8 @@ pub struct Repetition {
     /// The replies to TIME, in microseconds. The current run has used `time_count` of them.
     times: Vec<u64>,
     time_count: usize,
+    /// The later `times` follow a call whose key was not locked yet, so they are not repeated.
+    valid_time_count: Option<usize>,
     /// The last reply to TIME, in this run or in the transactions before it.
     pub latest_time: u64,
     /// The CPU time of the current run.
@@ -41,13 +43,24 @@ pub struct Repetition {
 impl Repetition {
     /// Begins a run, after transactions that have read the clock up to `latest_time`.
     pub fn begin(&mut self, random_state: u64, latest_time: u64) {
+        self.times.truncate(self.valid_time_count.unwrap_or(usize::MAX));
         let times = std::mem::take(&mut self.times);
         *self = Self { random_state, times, latest_time, ..Self::default() };
     }
 
     /// Whether the last run may follow transactions that have read the clock up to `time`.
     pub fn is_after(&self, time: u64) -> bool {
-        self.time_count == 0 || self.times[0] > time
+        self.valid_time_count.is_none_or(|count| count == self.time_count)
+            && (self.time_count == 0 || self.times[0] > time)
+    }
+
+    /// Notes a call that the previous run has not made. Until it `has_locked` its key, another
+    /// client can store the time there, which a later reply to TIME must not precede.
+    pub fn on_new_call(&mut self, has_locked: bool) {
+        self.times.truncate(self.time_count);
+        if !has_locked {
+            self.valid_time_count.get_or_insert(self.time_count);
+        }
     }
 
     /// The reply to TIME: that of the previous run, unless time would then go back.
@@ -83,5 +96,20 @@ mod tests {
         assert_eq!(run(9, 20), [10, 11]);
         assert_eq!(run(10, 30), [30, 31]);
         assert!(repetition.is_after(29) && !repetition.is_after(30));
+    }
+
+    #[test]
+    fn a_time_is_read_again_once_the_calls_before_it_have_their_locks() {
+        let mut repetition = Repetition::default();
+        let mut run = |has_locked: Option<bool>, now| {
+            repetition.begin(0, 0);
+            let first = repetition.next_time(now);
+            has_locked.inspect(|it| repetition.on_new_call(*it));
+            (first, repetition.next_time(now), repetition.is_after(0))
+        };
+        assert_eq!(run(Some(false), 10), (10, 11, false));
+        assert_eq!(run(None, 20), (10, 20, true));
+        assert_eq!(run(None, 30), (10, 20, true));
+        assert_eq!(run(Some(true), 40), (10, 40, true));
     }
 }

@@ -2,6 +2,7 @@
 
 mod blocked_clients;
 mod forwarded;
+mod guesses;
 mod hot_slot;
 mod pipelined;
 mod scripts;

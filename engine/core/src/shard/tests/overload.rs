@@ -85,7 +85,8 @@ fn a_full_lock_queue_refuses_the_first_step_of_a_transaction() {
     let client = cluster.client(B);
     submit(&mut cluster, client, "EVAL return(redis.call('incr',KEYS[1])) 2 k b");
     let (reply, rounds) = await_reply(&mut cluster, client, SLOW);
-    assert!(reply.starts_with("-BUSY") && rounds <= 3, "{reply} after {rounds} rounds");
+    // `Replace` is refused, and `Run` gets the error. An abort and a `Lock` would make it seven.
+    assert!(reply.starts_with("-BUSY") && rounds <= 5, "{reply} after {rounds} rounds");
 }
 
 #[test]

@@ -126,6 +126,23 @@ fn a_monitor_sees_each_true_call_once() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_member_that_misses_a_pass_runs_again_after_its_wrong_guess() {
+    // DBSIZE follows a new guess in the second pass, and so ends that pass.
+    let first = "local name = redis.call('GET', KEYS[1]) \
+        if name then redis.call('GET', name) redis.call('DBSIZE') end return 0";
+    let second = "return (redis.call('GET', KEYS[1]) or 0) + 1";
+    let mut cluster = Cluster::deployed(NODES, 1);
+    let client = cluster.connect(1);
+    for at in 0..8 {
+        cluster.call(client[0], &format!("MSET a{at} z{at} b{at} 100"));
+        let script = |source, key| eval(&format!("{source} --{at}"), &format!("2 {key}{at} other"));
+        let answers = cluster.repeat(&client, 1, |_| vec![script(first, "a"), script(second, "b")]);
+        assert_eq!(replies(&answers).last().unwrap().number(), Some(101));
+    }
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn time_never_goes_back_from_one_script_to_the_next() {
     // The count of readings depends on a reply, so a later pass can add one.
     let source = "local function now() local t = redis.call('TIME') return t[1] * 1e6 + t[2] end \

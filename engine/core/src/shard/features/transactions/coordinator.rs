@@ -300,7 +300,12 @@ impl Coordinator {
                 }
                 AttemptError::Lost | AttemptError::Unreachable if may_retry => {
                     self.gauges.lost_lock_retries.add(1);
-                    attempt.abort().await;
+                    if attempt.is_guessing_refused {
+                        // The next attempt may not need the slot that does not answer.
+                        attempt.abort_in_background();
+                    } else {
+                        attempt.abort().await;
+                    }
                     wait::for_next_turn().await;
                 }
                 error => return Err(self.give_up(attempt, program, error)),

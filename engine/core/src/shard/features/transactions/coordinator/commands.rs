@@ -134,7 +134,8 @@ impl Call<'_> {
                 _ => {}
             }
             if command.messaging().is_some() {
-                self.attempt.switch_to_steps().await?;
+                self.attempt.pass.is_exact.then_some(()).ok_or(AttemptError::Interrupted)?;
+                self.attempt.pass.stop_guessing();
                 self.attempt.begin_round().await?;
                 if !count_subscribers(script.subscribers_to_look_up()).await {
                     let cause = Cause::Refused(Reason::Unreachable);

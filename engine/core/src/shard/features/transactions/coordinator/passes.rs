@@ -89,7 +89,7 @@ impl<'a> Passes<'a> {
                 if first > 0 {
                     break;
                 }
-                attempt.pass.member().mode = attempt.pass.mode().max(Mode::Waits);
+                attempt.pass.stop_guessing();
                 attempt.pass.end = 1;
             }
             let mut last = first;

@@ -1,6 +1,8 @@
 //! Executes `Replace` steps. Their calls may depend on wrong guesses, so each has a savepoint, and
 //! shows in no statistic until it is final. `docs/internals/passes.md` has the rules.
 
+use std::time::Duration;
+
 use piccolo_schema::database::Database;
 use piccolo_schema::shard_message::batch_step::{Call, Obstacle, Replace, Replaced};
 use piccolo_schema::time::UnixMillis;
@@ -19,6 +21,10 @@ use crate::simulation::Path;
 
 /// Longer replies need steps of their own, whose answers travel in chunks.
 const REPLY_BYTES_MAX: usize = 16 << 20;
+/// After this CPU time, a step refuses the calls that follow a guess, since it blocks its shard.
+const CPU_TIME_MAX: Duration = Duration::from_millis(100);
+/// Reading the CPU time is a system call.
+const CALLS_PER_TIME_CHECK: usize = 16;
 
 /// A call, and the state of its attempt before it.
 #[derive(Debug)]
@@ -88,8 +94,14 @@ impl Participant<'_> {
     fn run_calls(&mut self, step: &Replace<'_>) -> (Replaced, Option<Demand>) {
         let times = [self.env.context.now.wall, TimeReport::NO_EXPIRY, UnixMillis(0)];
         let (id, mut answer) = (AttemptId(step.attempt), Replaced { times, ..Replaced::default() });
-        let (mut demand, mut bytes_left) = (None::<Demand>, REPLY_BYTES_MAX);
-        for call in &step.calls {
+        let (mut demand, mut reply_bytes, mut started_at) = (None::<Demand>, 0, None);
+        for (number, call) in (1_usize..).zip(&step.calls) {
+            let is_due = !call.is_certain && number.is_multiple_of(CALLS_PER_TIME_CHECK);
+            let now = self.scripts.timer.time_limit.clock.filter(|_| is_due).map(|read| read());
+            if now.is_some_and(|now| now > *started_at.get_or_insert(now) + CPU_TIME_MAX) {
+                answer.obstacle.get_or_insert(Obstacle::Refusal);
+                break;
+            }
             let savepoint = self.savepoint(id, call);
             let unserved = call.options.begins_member.then(|| self.serve_blocked_clients(id));
             let result = match unserved.flatten() {
@@ -102,7 +114,7 @@ impl Participant<'_> {
                 None => Ok(()),
             };
             let result =
-                result.and_then(|()| self.run_call(step, call, &mut bytes_left, &mut answer));
+                result.and_then(|()| self.run_call(step, call, &mut reply_bytes, &mut answer));
             if let Some(holder) = self.locks().holder(id) {
                 holder.savepoints.push(savepoint);
             }
@@ -119,9 +131,9 @@ impl Participant<'_> {
     /// Adds the reply to `answer`.
     fn run_call(
         &mut self,
-        &Replace { attempt, time, .. }: &Replace<'_>,
+        &Replace { attempt, time, reply_bytes_max, .. }: &Replace<'_>,
         call: &Call<'_>,
-        bytes_left: &mut usize,
+        reply_bytes: &mut usize,
         answer: &mut Replaced,
     ) -> Result<(), Obstacle> {
         let run = Run {
@@ -142,7 +154,12 @@ impl Participant<'_> {
             Ok((StepAnswer::Conflict, _)) => return Err(Obstacle::Conflict),
             _ => return Err(Obstacle::Refusal),
         };
-        *bytes_left = bytes_left.checked_sub(reply.len()).ok_or(Obstacle::Refusal)?;
+        *reply_bytes += reply.len();
+        if *reply_bytes > REPLY_BYTES_MAX
+            || !call.is_certain && *reply_bytes > reply_bytes_max as usize
+        {
+            return Err(Obstacle::Refusal);
+        }
         if let Some(it) = time.and_then(|_| TimeReport::take_from(&mut reply)) {
             let [_, next, last] = answer.times;
             answer.times = [it.clock, it.next_expiry.min(next), it.last_expiry.max(last)];

@@ -59,7 +59,7 @@ struct Listing {
 pub(crate) struct MemberRun {
     pub(crate) mode: Mode,
     pub(crate) repetition: Repetition,
-    /// The last round has given the replies that the run was told.
+    /// Every round since the run has given the replies that the run was told.
     pub(crate) is_consistent: bool,
     /// Its calls depend on no reply.
     pub(crate) is_simple: bool,
@@ -118,10 +118,14 @@ impl Pass {
         }
     }
 
+    /// Ends the running member's guessing.
+    pub(crate) fn stop_guessing(&mut self) {
+        self.member().mode = self.mode().max(Mode::Waits);
+    }
+
     /// Starts the next pass after the confirmed members, and gives the others their true replies.
     pub(crate) fn rewind(&mut self) {
         for member in &mut self.members {
-            member.is_consistent = true;
             for made in &mut member.calls {
                 let executed =
                     self.slots.get(&made.slot).and_then(|it| it.executed.get(made.position));
@@ -136,7 +140,8 @@ impl Pass {
 
     pub(crate) fn begin_run(&mut self, member: usize) {
         self.current = member;
-        let MemberRun { calls, listings, .. } = self.member();
+        let MemberRun { calls, listings, is_consistent, .. } = self.member();
+        *is_consistent = true;
         self.running = Running {
             calls: std::mem::take(calls).into(),
             listings: std::mem::take(listings).into(),
@@ -191,9 +196,13 @@ impl Pass {
         number: usize,
         guess: impl FnOnce(Option<CallSite>, &Call) -> SharedReply,
     ) -> Option<Vec<u8>> {
-        let (made, running) = (&mut self.members[self.current].calls[number], &mut self.running);
+        let MemberRun { calls, repetition, .. } = &mut self.members[self.current];
+        let (made, running) = (&mut calls[number], &mut self.running);
         let exact = self.slots[&made.slot].reply(made.position);
         self.is_exact &= exact.is_some();
+        if made.reply.is_none() {
+            repetition.on_new_call(exact.is_some());
+        }
         let is_free = self.is_exact || made.reply.is_some() || made.call.options.is_unit;
         running.guesses_left = running.guesses_left.checked_sub((!is_free).into())?;
         let reply = if let Some(reply) = exact.or(made.reply.as_ref()) {

@@ -15,12 +15,15 @@ use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, Reason, ReplyResult};
 use crate::shard::protocol::step::{ReplyFormat, Step, TimeReport};
 use crate::shard::replicas::routes::Destination;
+use crate::shard::runtime::forwarding::direct::leader_of;
 use crate::shard::runtime::task_runner::{with_clients, with_shard};
 use crate::shard::runtime::{call, task};
-use crate::simulation::Path;
+use crate::simulation::{Path, Threshold};
 
 /// A longer call is not worth sending twice.
 const CALL_BYTES_MAX: usize = 1 << 20;
+/// The slots of a round share this limit for the replies to calls that follow a guess.
+const ROUND_REPLY_BYTES_MAX: Threshold = Threshold { normal: 128 << 20, low: 512 };
 /// How long a round waits for a slot that only a wrong guess may have named.
 const GUESSED_ROUND_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -97,8 +100,11 @@ impl Attempt {
 
     /// Sends the calls of the pass. A slot that it has not used keeps its stale calls for now.
     pub(crate) async fn send_round(&mut self) -> Result<(), AttemptError> {
-        self.replace_where(|it| !it.unsent.is_empty() || it.stale_count() > 0 && !it.is_unused())
-            .await
+        self.replace_where(|slot, it| match it.unsent.first() {
+            Some(call) => call.is_certain || has_reachable_leader(slot),
+            None => it.stale_count() > 0 && !it.is_unused(),
+        })
+        .await
     }
 
     /// Makes the slots hold exactly the calls of the pass, for a command that cannot be guessed.
@@ -106,7 +112,7 @@ impl Attempt {
         match self.pass.mode() {
             Mode::Steps => Ok(()),
             _ if !self.pass.is_exact => Err(AttemptError::Interrupted),
-            _ => self.replace_where(|it| it.stale_count() > 0).await,
+            _ => self.replace_where(|_, it| it.stale_count() > 0).await,
         }
     }
 
@@ -121,6 +127,7 @@ impl Attempt {
         Path::StepsAfterCalls.count_if(!self.pass.slots.is_empty());
         self.confirm_calls();
         self.pass.member().mode = Mode::Steps;
+        self.pass.member().repetition.on_new_call(true);
         self.make_calls_final().await
     }
 
@@ -154,7 +161,7 @@ impl Attempt {
     }
 
     async fn make_calls_final(&mut self) -> Result<(), AttemptError> {
-        self.replace_where(|it| it.stale_count() > 0).await?;
+        self.replace_where(|_, it| it.stale_count() > 0).await?;
         for (slot, calls) in &self.pass.slots {
             if let Some(participant) = self.participants.get_mut(slot) {
                 participant.has_writes |= calls.has_writes();
@@ -167,9 +174,9 @@ impl Attempt {
 
     async fn replace_where(
         &mut self,
-        is_wanted: fn(&SlotCalls) -> bool,
+        is_wanted: fn(Slot, &SlotCalls) -> bool,
     ) -> Result<(), AttemptError> {
-        let wanted = self.pass.slots.iter().filter(|(_, calls)| is_wanted(calls));
+        let wanted = self.pass.slots.iter().filter(|(slot, calls)| is_wanted(**slot, calls));
         let slots: Vec<_> = wanted.map(|(slot, _)| *slot).collect();
         if slots.is_empty() { Ok(()) } else { self.replace_in(&slots).await }
     }
@@ -210,6 +217,7 @@ impl Attempt {
             undone_count: calls.stale_count() as u32,
             time: self.time.as_ref().map(|it| it.time),
             calls: calls.calls_to_send(),
+            reply_bytes_max: (ROUND_REPLY_BYTES_MAX.get() / self.pass.slots.len()) as u32,
         }
     }
 
@@ -258,4 +266,11 @@ impl Attempt {
         calls.on_replaced(answer);
         calls
     }
+}
+
+fn has_reachable_leader(slot: Slot) -> bool {
+    with_shard(|it| {
+        let leader = leader_of(it.slots, &it.env.context, slot);
+        leader == it.env.context.me || it.env.peers.is_linked(leader)
+    })
 }

@@ -1,0 +1,83 @@
+//! The limits of guessing, and what must stay as in a run call by call.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use super::hot_slot::{counts, run_all};
+use super::scripts::script;
+use super::{begin, cluster, gauges, results, run, settle, wait_millis};
+use crate::shard::tests::cluster::{A, B, C, Cluster, requests};
+
+/// Makes TIME reply 100 ms more.
+fn advance_time(cluster: &mut Cluster) {
+    settle(cluster);
+    cluster.advance_wall_clock(Duration::from_millis(100));
+    wait_millis(cluster, 100);
+}
+
+#[test]
+fn a_script_reads_the_time_after_the_write_that_it_has_seen() {
+    let mut cluster = cluster();
+    let time = "tonumber(redis.call('TIME')[1])*1e6+redis.call('TIME')[2]";
+    cluster.pause(requests(B, A));
+    let line = format!("EVAL return(tonumber(redis.call('GET','k')or(0))<={time}) 2 k a");
+    let reader = begin(&mut cluster, B, &line);
+    advance_time(&mut cluster);
+    begin(&mut cluster, A, &format!("EVAL redis.call('SET','k',{time}) 1 k"));
+    advance_time(&mut cluster);
+    cluster.unpause(requests(B, A));
+    wait_millis(&mut cluster, 100);
+    assert_eq!(results(&mut cluster, reader), ":1");
+}
+
+#[test]
+fn a_script_does_not_wait_for_a_leader_that_only_a_guess_needs() {
+    let mut cluster = cluster();
+    let lines = "SET k 7; EVAL return(redis.call('GET','k')or(redis.call('GET','x'))) 2 k a";
+    assert_eq!(run(&mut cluster, B, lines), "$1 7");
+}
+
+#[test]
+fn slow_calls_are_divided_among_several_steps() {
+    thread_local!(static SECONDS: Cell<u64> = const { Cell::new(0) });
+    let mut cluster = cluster();
+    cluster.shard(A).slots.scripts.timer.time_limit.clock =
+        Some(|| Duration::from_secs(SECONDS.replace(SECONDS.get() + 1)));
+    let lines = "EVAL for\ti=1,100\tdo\tredis.call('INCR','k')end 2 k a; GET k";
+    assert_eq!(run(&mut cluster, B, lines), "$-1 $3 100");
+    assert!((4..=10).contains(&gauges(&mut cluster, B).rounds.get()));
+}
+
+#[test]
+fn a_client_that_waits_for_another_key_ends_no_batch_of_transfers() {
+    let mut cluster = cluster();
+    begin(&mut cluster, B, "BLPOP {k}other 0");
+    settle(&mut cluster);
+    let replies = run_all(&mut cluster, [&script("COPY a c, RPUSH k job")[..]; 3]);
+    assert_eq!((&replies[2][..], counts(&mut cluster)), ("*2 :0 :3", (1, 3)));
+}
+
+#[test]
+fn a_pipelined_script_can_call_from_a_callback_after_another_call_has_left_its_slot() {
+    let script = "EVAL return(ARGV[1]and(redis.call('INCR','a'))or\
+        (string.gsub('x','x',function()return(redis.call('INCR','k'))end))) 1 k";
+    let replies = run(&mut cluster(), B, &format!("{script} leave; {script}; {script}"));
+    assert_eq!(replies, ":1 $1 1 $1 2");
+}
+
+#[test]
+fn a_pipelined_script_without_keys_runs_after_the_earlier_ones() {
+    let (mut cluster, script) = (cluster(), script("INCR k, INCR a"));
+    let time = "EVAL return(redis.call('TIME')[2]) 0";
+    let before = run(&mut cluster, B, time);
+    cluster.pause(requests(B, A));
+    cluster.pause(requests(B, C));
+    let client = begin(&mut cluster, B, &format!("{script}; {script}; {time}"));
+    advance_time(&mut cluster);
+    cluster.unpause(requests(B, A));
+    cluster.unpause(requests(B, C));
+    settle(&mut cluster);
+    let [before, after] = [before, results(&mut cluster, client)]
+        .map(|it| it.rsplit(' ').next().unwrap().parse::<i64>().unwrap());
+    assert!((after - before).rem_euclid(1_000_000) > 90_000);
+}
