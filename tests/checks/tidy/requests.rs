@@ -8,7 +8,8 @@ use crate::sources::{code_lines, non_test_lines, product_files, report, root};
 const FROZEN: &[(&str, &str, usize)] = &[
     ("core/src/shard/protocol/direct.rs", "enum Direct<", 290),
     ("core/src/shard/protocol/internal.rs", "enum Internal<", 404),
-    ("core/src/shard/protocol/step.rs", "enum Step<", 56),
+    // Three words are `Replace`, which is a Cap'n Proto type.
+    ("core/src/shard/protocol/step.rs", "enum Step<", 59),
     ("core/src/shard/protocol/step.rs", "enum StepAnswer ", 8),
     ("core/src/shard/protocol/step.rs", "enum Condition ", 4),
     ("core/src/shard/protocol/step.rs", "enum RunMode ", 3),

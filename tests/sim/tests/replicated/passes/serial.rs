@@ -139,6 +139,7 @@ impl Comparison {
         operations
     }
 
+    #[expect(clippy::print_stdout, reason = "a failed test shows its operations")]
     fn repeat_serially(&mut self, operations: &[Operation]) {
         let order = numbers(&self.spread.call(AUDITOR, "LPOP order 1000"));
         let mut order: Vec<_> = order.iter().map(|it| *it as usize).collect();

@@ -34,7 +34,7 @@ pub(crate) fn answer_shard_query(
 ) {
     match Internal::decode(body) {
         Some(Internal::CountKeys { slots }) => {
-            count_keys(replicas, context, slots, count_intents, reply)
+            count_keys(replicas, context, slots, count_intents, reply);
         }
         Some(Internal::FindEmptySlots { access }) => {
             report_empty_slots(replicas, context, access, database, reply);

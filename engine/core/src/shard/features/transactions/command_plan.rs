@@ -133,7 +133,7 @@ pub(super) fn plan_call(
             let has_gathered =
                 is_alone && !needs_coordinator(context, (command, args), ListenerKind::Client);
             match PagedPlan::of(command, args) {
-                plan if has_gathered => CallPlan::PagedAfterGathering(plan),
+                plan @ PagedPlan::Sets(_) if has_gathered => CallPlan::PagedAfterGathering(plan),
                 plan @ PagedPlan::Sets(_) => CallPlan::Paged(plan),
                 // The slot of the only source may be able to compute the result.
                 PagedPlan::Sort | PagedPlan::Selection => CallPlan::Task(TaskPlan::Gather),

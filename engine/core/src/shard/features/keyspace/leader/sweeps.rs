@@ -36,7 +36,7 @@ pub(crate) fn sweep_shard(
             slots = slots.difference(&replicas.slots_with_keys(&env.context, &slots, database));
         }
         SweepRead::Keys(pattern) => {
-            answer = match_keys(replicas, env, &mut slots, database, pattern)
+            answer = match_keys(replicas, env, &mut slots, database, pattern);
         }
     }
     SweptSlots { slots: slots.to_bitmap(), ..answer }

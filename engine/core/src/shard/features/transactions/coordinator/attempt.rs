@@ -140,7 +140,7 @@ pub(super) struct Attempt {
     pub(super) pass: Pass,
     /// A slot has not taken a `Replace`, which a guess may have caused.
     pub(super) is_guessing_refused: bool,
-    /// The slots of the running member's steps and confirmed calls, and whether it has written each.
+    /// The slots of the running member's steps and confirmed calls, and whether each was written.
     pub(super) used_slots: BTreeMap<Slot, bool>,
     /// The slots that refuse a member's first `Run` step while a blocked client comes first.
     pub(super) slots_without_waiters: BTreeSet<Slot>,

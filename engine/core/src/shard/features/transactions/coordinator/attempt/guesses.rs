@@ -1,5 +1,5 @@
-//! Guesses the reply to a call: the last confirmed one at the same place in its script, or else that
-//! for an absent key. Only speed depends on a guess.
+//! Guesses the reply to a call: the last confirmed one at the same place in its script, or else
+//! that for an absent key. Only speed depends on a guess.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::KeyHasher;
 
 use super::slot_calls::{Call, SharedReply};
+use crate::shard::context::Context;
 use crate::shard::protocol::slot_request::is_error;
 use crate::shard::protocol::with_args;
 use crate::simulation::{Path, WrongGuesses};
@@ -62,7 +63,7 @@ pub(crate) struct Guesses {
 impl Guesses {
     pub(super) fn guess(
         &mut self,
-        hasher: KeyHasher,
+        context: &Context,
         site: Option<CallSite>,
         call: &Call,
     ) -> SharedReply {
@@ -73,7 +74,7 @@ impl Guesses {
         }
         let known = site.and_then(|it| self.replies.get(&it)).cloned();
         WrongGuesses::get(self.count).map(Into::into).or(known).unwrap_or_else(|| {
-            let reply = SharedReply::from(reply_for_absent_key(hasher, call));
+            let reply = SharedReply::from(reply_for_absent_key(context, call));
             site.inspect(|site| self.learn(*site, reply.clone()));
             reply
         })
@@ -90,11 +91,13 @@ impl Guesses {
 }
 
 /// A command that needs memory is not run for this, since it might need much.
-fn reply_for_absent_key(hasher: KeyHasher, Call { body, options }: &Call) -> Vec<u8> {
+fn reply_for_absent_key(context: &Context, Call { body, options }: &Call) -> Vec<u8> {
     let mut bytes = Vec::new();
     let reply = &mut Reply::new(&mut bytes, options.resp3).for_script();
     with_args(body, |args| match piccolo_command::resolve(args) {
-        Ok(it) if !it.needs_memory() => Copies::new(hasher).run(it, args, reply),
+        Ok(it) if !it.needs_memory() => {
+            Copies::with_settings(context.hasher, &context.command_settings).run(it, args, reply);
+        }
         Ok(it) if it.name == "set" || matches!(it.place, Place::Split(_, Merge::Ok)) => reply.ok(),
         _ => reply.integer(1),
     });

@@ -30,8 +30,10 @@ const GUESSED_ROUND_TIME_MAX: Duration = Duration::from_secs(1);
 impl Attempt {
     /// Whether requests can be calls of the pass.
     pub(super) fn can_call(&self, requests: &[SlotRequest<'_>]) -> bool {
-        requests.iter().all(|it| it.kind != RequestKind::Sweep && it.body.len() <= CALL_BYTES_MAX)
-            && self.pass.has_room(requests.len(), requests.iter().map(|it| it.body.len()).sum())
+        requests.iter().all(|it| {
+            matches!(it.kind, RequestKind::Command | RequestKind::Unit)
+                && it.body.len() <= CALL_BYTES_MAX
+        }) && self.pass.has_room(requests.len(), requests.iter().map(|it| it.body.len()).sum())
     }
 
     /// Adds requests to the pass, and returns their replies, which may be guesses.
@@ -74,7 +76,7 @@ impl Attempt {
             }
         }
         let guess = |site, call: &Call| {
-            with_clients(|clients, _, env| clients.guesses.guess(env.context.hasher, site, call))
+            with_clients(|clients, _, env| clients.guesses.guess(&env.context, site, call))
         };
         let replies = (first..self.pass.call_count()).map(|it| self.pass.reply(it, guess));
         replies.collect::<Option<_>>().ok_or(AttemptError::Interrupted)
@@ -136,7 +138,9 @@ impl Attempt {
         with_clients(|clients, _, _| {
             self.pass.confirm(|slot, has_written, guess| {
                 *self.used_slots.entry(slot).or_default() |= has_written;
-                guess.into_iter().for_each(|(site, reply)| clients.guesses.learn(site, reply));
+                if let Some((site, reply)) = guess {
+                    clients.guesses.learn(site, reply);
+                }
             });
         });
     }
