@@ -41,20 +41,28 @@ const UNORDERED_COMMANDS: &str = "SMEMBERS $s; HKEYS $h; KEYS [chs]?; KEYS [lz]?
 pub(super) struct Programs {
     rng: Xoshiro256PlusPlus,
     pub(super) has_transfers: bool,
+    /// Each operation pushes its id to the list `order`.
+    records_order: bool,
     /// Scripts run repeatedly, so that their guesses come from earlier replies.
     sources: Vec<String>,
 }
 
 impl Programs {
     pub(super) fn new(seed: u64, has_transfers: bool) -> Self {
-        Self { rng: Xoshiro256PlusPlus::seed_from_u64(seed), has_transfers, sources: Vec::new() }
+        Self {
+            rng: Xoshiro256PlusPlus::seed_from_u64(seed),
+            has_transfers,
+            records_order: true,
+            sources: Vec::new(),
+        }
     }
 
-    pub(super) fn replace_scripts(&mut self) {
+    pub(super) fn replace_scripts(&mut self, records_order: bool) {
+        self.records_order = records_order;
         self.sources = (0..4).map(|_| self.source()).collect();
     }
 
-    /// A script or transaction, which pushes `id` to the list `order`.
+    /// A script or transaction.
     pub(super) fn operation(&mut self, id: usize) -> Pipeline {
         match self.below(10) {
             0 | 1 => self.transaction(id),
@@ -65,7 +73,9 @@ impl Programs {
 
     pub(super) fn transaction(&mut self, id: usize) -> Pipeline {
         let mut commands: Vec<_> = (0..=self.below(4)).map(|_| self.command()).collect();
-        commands.insert(self.below(2), format!("RPUSH order {id}"));
+        if self.records_order {
+            commands.insert(self.below(2), format!("RPUSH order {id}"));
+        }
         commands.extend((self.below(4) == 0).then(|| format!("PUBLISH news {id}")));
         multi(commands)
     }
@@ -124,7 +134,8 @@ impl Programs {
         let first = self.arguments(COMMANDS);
         let first = self.pick("; ; use(redis.pcall(?))").replace('?', &first);
         let body = [self.block(2), self.block(1)].join("\n");
-        format!("{PRELUDE}\n{first}\nredis.call('RPUSH', 'order', ARGV[1])\n{body}\nreturn result")
+        let record = if self.records_order { "redis.call('RPUSH', 'order', ARGV[1])" } else { "" };
+        format!("{PRELUDE}\n{first}\n{record}\n{body}\nreturn result")
     }
 
     fn block(&mut self, depth: usize) -> String {

@@ -98,7 +98,7 @@ impl Comparison {
     }
 
     fn prepare_burst(&mut self) {
-        self.programs.replace_scripts();
+        self.programs.replace_scripts(true);
         self.send(AUDITOR, "PEXPIRE $h 1; PEXPIRE $s 1; PEXPIRE $l 1");
         for worker in WORKERS {
             if self.spread.world.clients[worker].in_flight() == 0 {
@@ -155,6 +155,13 @@ impl Comparison {
         self.serial.call(AUDITOR, "LPOP order 1000");
     }
 
+    /// One connection has a known order, so the members of its batches need not share a slot.
+    fn compare_pipeline(&mut self) {
+        self.programs.replace_scripts(false);
+        let commands: Pipeline = (0..24).flat_map(|id| self.programs.operation(id)).collect();
+        self.compare(&commands.join("; "), |it| it.call_pipeline(SENDERS[0], &commands));
+    }
+
     fn compare_effects(&mut self) {
         self.compare("the pops of blocked clients", |it| {
             it.world.run(2 * PAUSE);
@@ -191,6 +198,7 @@ fn compare_with_serial_run(seed: u64) {
         comparison.prepare_burst();
         let operations = comparison.run_concurrently();
         comparison.repeat_serially(&operations);
+        comparison.compare_pipeline();
         comparison.compare_effects();
     }
     assert!(comparison.spread.total(|it| it.passes.get()) > 0);
