@@ -108,7 +108,8 @@ impl Runner {
         let scripts = batch.members.iter().filter(|it| it.script().is_some());
         coordinator.gauges.script_batches.count(Path::ScriptBatch, scripts.count());
         let has_company = submissions.len() > 1 || queues.count(self.slot) > 0 || !self.leads_slot;
-        let gives_way = coordinator.hasher.hash(&coordinator.ids.next().0).is_multiple_of(2);
+        let odds = (2 + replies.len() as u64 / 2).min(8);
+        let gives_way = coordinator.hasher.hash(&coordinator.ids.next().0).is_multiple_of(odds);
         let (others, keeps_own) = hot_slots(batch, self.slot, has_company, gives_way);
         for ((submission, reply), used) in submissions.iter().zip(replies).zip(&batch.used_slots) {
             let (own, mut hot_slots) = (submission.slot, others.clone());
@@ -238,8 +239,8 @@ fn shared_slots(batch: &Batch<'_>) -> impl Iterator<Item = Slot> {
 /// whether `own` is among them. There are none if the batch has met no other transaction.
 ///
 /// A conflict in a slot that all members use means that they compete with other batches there. If
-/// those do not use `own`, the two merge only by giving up `own`. That is done at random, or two
-/// queues with the same keys would keep swapping their senders.
+/// those do not use `own`, the two merge only by giving up `own`. That is done at random, and more
+/// rarely for a large batch, or two queues with the same keys would keep swapping their senders.
 fn hot_slots(
     batch: &Batch<'_>,
     own: Slot,
