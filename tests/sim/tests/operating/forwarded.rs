@@ -7,8 +7,9 @@ use piccolo_sim::reply::{Value, command};
 
 use super::*;
 
-/// Takes 8 s at host 0, which does not lead the key in `ARGV`.
-const SCRIPT: &str = "local n for i = 1, 400 do n = redis.call('INCR', ARGV[1]) end return n";
+/// Takes 8 s at host 0, which does not lead the key in `ARGV`. PUBSUB ends the guessing.
+const SCRIPT: &str = "local n = redis.call('PUBSUB', 'NUMPAT') \
+    for i = 1, 400 do n = redis.call('INCR', ARGV[1]) end return n";
 
 /// Three nodes with round trips of 20 ms.
 fn distant_nodes(seed: u64) -> World {

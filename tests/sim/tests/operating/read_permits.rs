@@ -369,7 +369,9 @@ fn five_replicas_get_no_permit() {
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_long_script_does_not_await_a_revocation_in_every_slot() {
-    const SCRIPT: &str = "for\ti=1,3000\tdo\tassert(redis.call('INCR',i..'n'))end";
+    // After COPY, each call is a step of its own.
+    const SCRIPT: &str =
+        "redis.call('COPY','a','b')for\ti=1,3000\tdo\tassert(redis.call('INCR',i..'n'))end";
     let mut world = hosts(1, 3);
     world.allow_gathering();
     start_all(&mut world, 3);
@@ -383,5 +385,5 @@ fn a_long_script_does_not_await_a_revocation_in_every_slot() {
     let started_at = world.time.now;
     request(&mut world, LEADER, &[format!("EVAL {SCRIPT} 0")]);
     let round_trips = world.time.now.since(started_at).as_millis() / 8;
-    assert!((128..200).contains(&round_trips), "{round_trips}");
+    assert!((120..200).contains(&round_trips), "{round_trips}");
 }

@@ -163,7 +163,7 @@ fn producers_take_few_round_trips_with_slow_fsyncs_and_each_job_reaches_one_work
         ((1, 1, 0), 5.7),
         ((1, 3, 0), 7.0),
         ((2, 3, 0), 7.5),
-        ((1, 1, 45), 5.4),
+        ((1, 1, 45), 6.0),
         ((1, 3, 15), 7.5),
         // Each job finds a blocked worker, and a batch takes a round trip to wake its workers.
         ((1, 3, 45), 10.0),

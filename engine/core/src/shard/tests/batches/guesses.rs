@@ -20,14 +20,14 @@ fn a_script_reads_the_time_after_the_write_that_it_has_seen() {
     let mut cluster = cluster();
     let time = "tonumber(redis.call('TIME')[1])*1e6+redis.call('TIME')[2]";
     cluster.pause(requests(B, A));
-    let line = format!("EVAL return(tonumber(redis.call('GET','k')or(0))<={time}) 2 k a");
+    let line = format!("EVAL return(math.max(0,(redis.call('GET','k')or(0))-({time}))) 2 k a");
     let reader = begin(&mut cluster, B, &line);
     advance_time(&mut cluster);
     begin(&mut cluster, A, &format!("EVAL redis.call('SET','k',{time}) 1 k"));
     advance_time(&mut cluster);
     cluster.unpause(requests(B, A));
     wait_millis(&mut cluster, 100);
-    assert_eq!(results(&mut cluster, reader), ":1");
+    assert_eq!(results(&mut cluster, reader), ":0");
 }
 
 #[test]
