@@ -173,6 +173,8 @@ impl Participant<'_> {
             return if is_busy { ClusterError::Busy.reply() } else { answer.encode().into() };
         }
         let report = time.map(|time| self.time_report(&footprint, time));
+        let locks = Locks::of_mut(&mut self.local_slot().transition_state);
+        let lookups = locks.and_then(|it| Some(it.holder(id)?.lookups.current));
         let mut reply = std::mem::take(&mut self.replicas.scratch.reply);
         self.scripts.allow_restart();
         self.scripts.now = self.env.context.now.moment;
@@ -196,6 +198,9 @@ impl Participant<'_> {
         let prefix = match change {
             None => Err(StepAnswer::Lost.encode()),
             Some(_) if must_restart => {
+                if let Some((holder, lookups)) = self.locks().holder(id).zip(lookups) {
+                    holder.lookups.current = lookups;
+                }
                 reply = StepAnswer::NeedsOtherSlots.encode().to_vec();
                 Ok(StepAnswer::Read)
             }
