@@ -637,14 +637,13 @@ PASS = COORDINATOR + "/attempt/pass.rs"
 REPLACE = PARTICIPANT + "/replace.rs"
 SCRIPT = "engine/command/src/script/"
 SERIAL_RUN = replicated("equal_a_serial_run")
-QUEUE_SCRIPT = replicated("the_script_of_a_queue")
 WRONG_GUESS = replicated("a_wrong_guess_shows")
 RANDOM_VALUES = replicated("the_time_or_random_values")
 
 PASSES = [
     Mutant("a call forgets its reply of the last round", PASS,
            "exact.or(made.reply.as_ref())", "exact",
-           QUEUE_SCRIPT),
+           RANDOM_VALUES),
     Mutant("a guess ignores the confirmed replies", COORDINATOR + "/attempt/rounds.rs",
            "clients.guesses.learn(site, reply)", "drop((&clients, site, reply))",
            replicated("a_script_whose_replies_repeat")),

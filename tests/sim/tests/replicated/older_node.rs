@@ -2,7 +2,7 @@
 
 use piccolo_core::node::Persistence;
 use piccolo_schema::features::{
-    ANNOUNCEMENTS, CLIENT_LISTS, HELD_KEYS, ORDERED_MESSAGES, RELEASE_0_5, SUPPORTED,
+    ANNOUNCEMENTS, CLIENT_LISTS, HELD_KEYS, ORDERED_MESSAGES, RELEASE_0_5, RELEASE_0_6, SUPPORTED,
     TRANSACTION_BATCHES, TRANSACTION_TIME,
 };
 use piccolo_schema::release::Release;
@@ -18,22 +18,27 @@ use crate::SECOND;
 const COMMANDS: &str = "XADD s * f 1; XADD s * f 2; XTRIM s MAXLEN 0; \
     MULTI; INCR a#; INCR hot; EXEC; MULTI; INCR b#; INCR hot; EXEC; \
     MULTI; INCR a#; INCR b#; PUBLISH news 1; EXEC; BLPOP q# 0.01; CLIENT LIST; \
-    BLPOP j k l m n o p q 0.01; LMPOP 8 j k l m n o p q LEFT; DBSIZE; KEYS hot";
+    BLPOP j k l m n o p q 0.01; LMPOP 8 j k l m n o p q LEFT; DBSIZE; KEYS hot; \
+    EVAL redis.call('INCR','hot')redis.call('INCR',KEYS[1]) 2 a# hot; \
+    EVAL redis.call('INCR','hot')redis.call('DBSIZE') 2 b# hot";
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn an_older_node_gets_no_request_that_it_cannot_read() {
-    let mut world = World::with_replicas(0, &[1; 3], 3);
-    world.hosts[0].unknown_features = ANNOUNCEMENTS
+    let earlier = ANNOUNCEMENTS
         | CLIENT_LISTS
         | HELD_KEYS
         | ORDERED_MESSAGES
         | TRANSACTION_BATCHES
         | TRANSACTION_TIME
         | RELEASE_0_5;
-    start_all(&mut world, 3);
-    world.settle(60 * SECOND);
-    assert_commands_work(&mut world);
+    for unknown_features in [RELEASE_0_6, RELEASE_0_6 | earlier] {
+        let mut world = World::with_replicas(0, &[1; 3], 3);
+        world.hosts[0].unknown_features = unknown_features;
+        start_all(&mut world, 3);
+        world.settle(60 * SECOND);
+        assert_commands_work(&mut world);
+    }
 }
 
 #[test]
