@@ -38,6 +38,17 @@ fn a_script_does_not_wait_for_a_leader_that_only_a_guess_needs() {
 }
 
 #[test]
+fn a_loop_that_fails_for_an_absent_key_takes_two_rounds() {
+    let mut cluster = cluster();
+    let pairs: Vec<_> = (1..=50).map(|it| format!("{{k}}{it} {it}")).collect();
+    run(&mut cluster, A, &format!("MSET {}", pairs.join(" ")));
+    let line = "EVAL local\tn=0\tfor\ti=1,50\tdo\tn=n+redis.call('GET','{k}'..i)end\t\
+        return(n) 2 k a";
+    assert_eq!(run(&mut cluster, B, line), ":1275");
+    assert_eq!(gauges(&mut cluster, B).rounds.get(), 2);
+}
+
+#[test]
 fn slow_calls_are_divided_among_several_steps() {
     thread_local!(static SECONDS: Cell<u64> = const { Cell::new(0) });
     let mut cluster = cluster();

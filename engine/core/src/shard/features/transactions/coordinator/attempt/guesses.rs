@@ -1,5 +1,5 @@
 //! Guesses the reply to a call: the last confirmed one at the same place in its script, or else
-//! that for an absent key. Only speed depends on a guess.
+//! that to a similar call of its run, or else that for an absent key. Only speed depends on it.
 
 use std::collections::BTreeMap;
 
@@ -66,6 +66,7 @@ impl Guesses {
         context: &Context,
         site: Option<CallSite>,
         call: &Call,
+        similar: Option<SharedReply>,
     ) -> SharedReply {
         Path::GuessedReply.count();
         self.count += 1;
@@ -73,11 +74,9 @@ impl Guesses {
             return b"*0\r\n"[..].into();
         }
         let known = site.and_then(|it| self.replies.get(&it)).cloned();
-        WrongGuesses::get(self.count).map(Into::into).or(known).unwrap_or_else(|| {
-            let reply = SharedReply::from(reply_for_absent_key(context, call));
-            site.inspect(|site| self.learn(*site, reply.clone()));
-            reply
-        })
+        let known = known.or(similar.filter(|it| !is_error(it)));
+        let guess = WrongGuesses::get(self.count).map(Into::into).or(known);
+        guess.unwrap_or_else(|| reply_for_absent_key(context, call).into())
     }
 
     pub(super) fn learn(&mut self, site: CallSite, reply: SharedReply) {

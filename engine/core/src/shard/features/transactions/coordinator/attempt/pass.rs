@@ -22,6 +22,8 @@ const CALL_OVERHEAD_BYTES: usize = 128;
 /// and some more for each argument and each line of an earlier reply, over which it may loop.
 const GUESSES_MIN: usize = 256;
 const GUESSES_PER_LINE: usize = 4;
+/// A guess looks so many calls back for the previous turn of a loop.
+const LOOP_CALLS_MAX: usize = 16;
 
 /// How a member gets the replies that are not known yet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -194,10 +196,11 @@ impl Pass {
     pub(super) fn reply(
         &mut self,
         number: usize,
-        guess: impl FnOnce(Option<CallSite>, &Call) -> SharedReply,
+        guess: impl FnOnce(Option<CallSite>, &Call, Option<SharedReply>) -> SharedReply,
     ) -> Option<Vec<u8>> {
         let MemberRun { calls, repetition, .. } = &mut self.members[self.current];
-        let (made, running) = (&mut calls[number], &mut self.running);
+        let (earlier, later) = calls.split_at_mut(number);
+        let (made, running) = (&mut later[0], &mut self.running);
         let exact = self.slots[&made.slot].reply(made.position);
         self.is_exact &= exact.is_some();
         if made.reply.is_none() {
@@ -213,7 +216,9 @@ impl Pass {
             reply.clone()
         } else {
             made.site = running.script.as_ref().and_then(|it| it.site_of(&made.call));
-            guess(made.site, &made.call)
+            let (form, mut recent) = (made.call.form(), earlier.iter().rev().take(LOOP_CALLS_MAX));
+            let similar = recent.find(|it| it.call.body.starts_with(form));
+            guess(made.site, &made.call, similar.and_then(|it| it.reply.clone()))
         };
         let reply = made.reply.insert(reply).to_vec();
         self.bytes += made.bytes();

@@ -75,8 +75,8 @@ impl Attempt {
                 unanswered.retain(|slot| !self.pass.slots[slot].unsent.is_empty());
             }
         }
-        let guess = |site, call: &Call| {
-            with_clients(|clients, _, env| clients.guesses.guess(&env.context, site, call))
+        let guess = |site, call: &Call, similar| {
+            with_clients(|clients, _, env| clients.guesses.guess(&env.context, site, call, similar))
         };
         let replies = (first..self.pass.call_count()).map(|it| self.pass.reply(it, guess));
         replies.collect::<Option<_>>().ok_or(AttemptError::Interrupted)

@@ -13,6 +13,14 @@ pub(super) struct Call {
     pub(super) options: CallOptions,
 }
 
+impl Call {
+    /// The start of its body, with the number of its words and the name of its command.
+    pub(super) fn form(&self) -> &[u8] {
+        let lines = self.body.split_inclusive(|byte| *byte == b'\n');
+        &self.body[..lines.take(3).map(<[u8]>::len).sum()]
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct ExecutedCall {
     pub(super) call: Arc<Call>,
