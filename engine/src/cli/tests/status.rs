@@ -197,7 +197,8 @@ fn a_stopped_member_is_expected_back() {
     let awaited = "than the 2 configured: more are created once ben is back, or others join\n";
     assert!(text.contains(awaited), "{text}");
     assert!(text.contains("\nmembers  1 alive, 1 stopped\n"), "{text}");
-    assert!(text.ends_with("\nben   stopped  -      -          -     -        -\n"), "{text}");
+    let row = "\nben   stopped  -      -          -     -         -     -        -\n";
+    assert!(text.ends_with(row), "{text}");
 }
 
 #[test]
@@ -231,7 +232,8 @@ fn the_report_of_an_unresponsive_node_is_not_counted() {
     let text = status_text(silent);
     assert!(text.starts_with("DEGRADED: ben does not answer: failure detection"), "{text}");
     assert!(text.contains("\nslots    16384 of 16384 led\n"), "{text}");
-    assert!(text.ends_with("\nben   suspect  -      -          -     -        -\n"), "{text}");
+    let row = "\nben   suspect  -      -          -     -         -     -        -\n";
+    assert!(text.ends_with(row), "{text}");
 }
 
 #[test]
