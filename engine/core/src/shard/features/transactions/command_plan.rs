@@ -132,9 +132,12 @@ pub(super) fn plan_call(
             // A forwarded command does not say which plan its client's shard has chosen.
             let has_gathered =
                 is_alone && !needs_coordinator(context, (command, args), ListenerKind::Client);
-            match PagedPlan::of(command, args) {
-                plan @ PagedPlan::Sets(_) if has_gathered => CallPlan::PagedAfterGathering(plan),
-                plan @ PagedPlan::Sets(_) => CallPlan::Paged(plan),
+            let plan = PagedPlan::of(command, args);
+            if has_gathered {
+                return CallPlan::PagedAfterGathering(plan);
+            }
+            match plan {
+                PagedPlan::Sets(_) => CallPlan::Paged(plan),
                 // The slot of the only source may be able to compute the result.
                 PagedPlan::Sort | PagedPlan::Selection => CallPlan::Task(TaskPlan::Gather),
             }
