@@ -24,7 +24,8 @@ JOBS_PER_SIZE = 100
 def await_jobs(workers: queues.Workers, size: str) -> None:
     before = workers.count_runs()
     print(f"{size} after {before} jobs", flush=True)
-    if not until(PATIENCE, lambda: workers.count_runs() >= before + JOBS_PER_SIZE):
+    expected = before + JOBS_PER_SIZE
+    if not until(PATIENCE, lambda: workers.is_ready() and workers.count_runs() >= expected):
         raise TimeoutError(f"the queue stalls on {size}")
 
 
