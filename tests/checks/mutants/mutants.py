@@ -548,7 +548,7 @@ BATCHES = [
            "wait::for_spawned_tasks().await;\n        let mut replies", "let mut replies",
            unit("core", "a_batch_does_not_conflict")),
     Mutant("senders ignore hot slots", COORDINATOR + "/submit.rs",
-           "|slot| (*slot, now + HOT_TIME)", "|slot| (*slot, now)",
+           "|slot| (*slot, end)", "|slot| (*slot, now)",
            unit("core", "only_the_first_transactions")),
     Mutant("competing queues never merge", COORDINATOR + "/group_commit.rs",
            "{ !gives_way }", "{ !gives_way || true }",

@@ -1,8 +1,11 @@
 //! The round trips of scripts across slots. `--nocapture` shows the figures.
 
+use std::time::Duration;
+
 use piccolo_sim::reply::Value;
 
 use super::{CLIENTS, Cluster, Pipeline, eval, mean_round_trips, multi, numbers, replies};
+use crate::SECOND;
 
 const BENCHMARK: &str = include_str!("../../../../bench/deployed/operations.py");
 /// Nodes and shards. Only the first two sizes run without `PICCOLO_FULL`.
@@ -89,6 +92,23 @@ fn the_script_of_a_queue_takes_few_round_trips_at_any_size() {
         excessive.extend(rows.into_iter().filter(|it| it.1 > it.2).map(|it| (size, it)));
     }
     assert_eq!(excessive, []);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_queue_keeps_its_batches_on_slow_links_and_after_a_stall() {
+    let script = job("return added");
+    let mut cluster = Cluster::deployed(6, 1);
+    let clients = cluster.connect(CLIENTS);
+    cluster.repeat(&clients, 2, |_| vec![script.clone()]);
+    for (millis, stall) in [(50, SECOND * 3 / 2), (100, Duration::ZERO)] {
+        cluster.world.network.conditions.delay_micros = (millis * 250, millis * 750);
+        cluster.world.stall_shards(3, stall);
+        let answers = cluster.repeat(&clients, 6, |_| vec![script.clone()]);
+        assert_consecutive(replies(&answers).flat_map(numbers).collect());
+        let mean = mean_round_trips(&answers) / millis as f64;
+        assert!(mean < 25.0, "{mean} round trips of {millis} ms");
+    }
 }
 
 #[test]

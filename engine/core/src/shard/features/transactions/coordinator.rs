@@ -83,6 +83,9 @@ use time::TimeChoice;
 const UNREACHABLE_RETRY_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long a transaction is repeated after conflicts and lost locks.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+/// A script that a batch has sent back joins another after a conflict. Otherwise the members of one
+/// late batch would take the locks one by one, and so make the next batch late too.
+const SUBMISSIONS_MAX: usize = 3;
 
 pub(crate) const REPLIES_TOO_LONG_ERROR: &str = "LIMIT the replies of the transaction exceed the \
     memory for clients. Nothing was changed; read less at once.";
@@ -259,6 +262,7 @@ impl Coordinator {
                         return result;
                     }
                     earlier.must_run_alone = true;
+                    earlier.submission_count += 1;
                     forwarded::renew_own_request().await;
                     continue;
                 }
@@ -286,6 +290,8 @@ impl Coordinator {
                 }
                 AttemptError::Conflict(slots) if may_retry => {
                     self.gauges.conflict_retries.add(1);
+                    earlier.must_run_alone &=
+                        program.script().is_none() || earlier.submission_count >= SUBMISSIONS_MAX;
                     earlier.contended_slots.extend(slots);
                     attempt.abort().await;
                 }
@@ -407,12 +413,18 @@ impl Coordinator {
         } else {
             self.run_program(attempt, program, copies).await
         };
-        if program.script().is_some() && !matches!(result, Err(AttemptError::Conflict(_))) {
+        // A run without guesses says nothing about the script's time in a batch, unless it fails.
+        let is_typical = !earlier.is_guessing_refused || result.is_err();
+        if program.script().is_some()
+            && is_typical
+            && !matches!(result, Err(AttemptError::Conflict(_)))
+        {
             if self.is_forwarded() || earlier.must_run_alone || self.is_slow(program) {
                 // The script's CPU time must count, and the clock is read once per turn.
                 wait::for_next_turn().await;
             }
-            self.record_duration(program, task::now().moment.since(started_at), result.is_ok());
+            let duration = task::now().moment.since(started_at + attempt.shared_wait);
+            self.record_duration(program, duration, result.is_ok());
         }
         let mut executed = result?;
         if let Some(keys) = &empty_keys {

@@ -72,6 +72,7 @@ pub(super) enum AttemptPlan<'a> {
 pub(super) struct EarlierAttempts {
     pub(super) has_left_slot: bool,
     pub(super) must_run_alone: bool,
+    pub(super) submission_count: usize,
     pub(super) is_guessing_refused: bool,
     /// The coordinator has waited once, without locks, for a leader's clock.
     pub(super) has_awaited_clock: bool,

@@ -7,6 +7,7 @@ use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::key_slot::slot_of;
 
 use super::{begin, cluster, gauges, results, round_trips, run, send, settle, wait_millis};
+use crate::shard::features::transactions::coordinator::submit::HOT_TIME;
 use crate::shard::tests::cluster::{A, B, C, Cluster, Connection, replies, requests};
 
 const TEN_CALLS: &str = "EVAL for\ti=1,10\tdo\tredis.call('INCR',KEYS[1+i%2])end\treturn(1) 2 a b";
@@ -114,7 +115,8 @@ fn a_forwarded_transaction_does_not_commit_after_its_link_has_broken() {
         let mut cluster = cluster();
         if is_hot {
             let (shard, slot) = (cluster.shard(C), slot_of(b"b"));
-            shard.clients.hot_slots.update(slot, &[slot], shard.env.context.now.moment);
+            let now = shard.env.context.now.moment;
+            shard.clients.hot_slots.update(slot, &[slot], now, now + HOT_TIME);
         }
         cluster.pause(replies(A, C));
         // The guess is 1, so only the true reply makes the script lock `a`.

@@ -12,6 +12,7 @@ use super::{
     wait_millis,
 };
 use crate::shard::features::transactions::coordinator::queues::QUEUED_TRANSACTIONS_MAX;
+use crate::shard::features::transactions::coordinator::submit::HOT_TIME;
 use crate::shard::testing::{connect, exchange, lookups, pair};
 use crate::shard::tests::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use crate::shard::tests::transactions::BOTH_COMMITS;
@@ -20,7 +21,7 @@ use crate::shard::tests::transactions::BOTH_COMMITS;
 pub(super) fn mark_hot(cluster: &mut Cluster) {
     let shard = cluster.shard(C);
     let now = shard.env.context.now.moment;
-    shard.clients.hot_slots.update(slot_of(b"k"), &[slot_of(b"k")], now);
+    shard.clients.hot_slots.update(slot_of(b"k"), &[slot_of(b"k")], now, now + HOT_TIME);
 }
 
 pub(super) fn submit_all<const N: usize>(

@@ -7,6 +7,7 @@ use piccolo_schema::key_slot::slot_of;
 
 use super::hot_slot::{counts, mark_hot, run_all, submit_all};
 use super::{begin, cluster, gauges, results, round_trips, run, send, settle, wait_millis};
+use crate::shard::features::transactions::coordinator::submit::HOT_TIME;
 use crate::shard::tests::cluster::{A, B, C, Cluster, replies, requests};
 
 /// Ends a script with a `LIMIT` error.
@@ -20,6 +21,13 @@ fn calls(commands: &str) -> String {
 
 pub(super) fn script(commands: &str) -> String {
     format!("EVAL return{} 2 k a", calls(commands))
+}
+
+/// Each script waits for each of its calls, so a slow link makes it slow.
+fn cluster_without_guesses() -> Cluster {
+    let mut cluster = cluster();
+    cluster.disable_feature(RELEASE_0_6);
+    cluster
 }
 
 fn increments() -> String {
@@ -89,9 +97,7 @@ fn a_script_whose_undeclared_slot_has_no_leader_fails_alone() {
 
 #[test]
 fn no_script_starts_after_the_time_budget_of_its_batch() {
-    let mut cluster = cluster();
-    // With guesses, all members would start at once.
-    cluster.disable_feature(RELEASE_0_6);
+    let mut cluster = cluster_without_guesses();
     cluster.pause(replies(C, A));
     let clients = submit_all(&mut cluster, [&increments()[..]; 3]);
     wait_millis(&mut cluster, 50);
@@ -103,7 +109,7 @@ fn no_script_starts_after_the_time_budget_of_its_batch() {
 
 #[test]
 fn a_slow_script_joins_no_batch_until_it_is_fast_again() {
-    let mut cluster = cluster();
+    let mut cluster = cluster_without_guesses();
     cluster.pause(replies(A, C));
     begin(&mut cluster, C, &increments());
     wait_millis(&mut cluster, 300);
@@ -121,7 +127,7 @@ fn a_slow_script_joins_no_batch_even_if_it_has_failed_or_is_in_a_transaction() {
         format!("EVAL return{{{},string.rep('x',ARGV[1])}} 2 k a", calls("INCR k, INCR a"));
     let (alone, nested) = (format!("{script} 1"), format!("<INCR k; {script} 1>"));
     for (slow, next) in [(&format!("{script} 1000000000"), &alone), (&nested, &nested)] {
-        let mut cluster = cluster();
+        let mut cluster = cluster_without_guesses();
         cluster.pause(replies(A, C));
         begin(&mut cluster, C, slow);
         wait_millis(&mut cluster, 300);
@@ -277,7 +283,8 @@ fn a_leader_merges_the_queues_of_transactions_on_the_same_keys() {
     cluster.run();
     run_all(&mut cluster, [&increments()[..]; 2]);
     let shard = cluster.shard(C);
-    shard.clients.hot_slots.update(other, &[other], shard.env.context.now.moment);
+    let now = shard.env.context.now.moment;
+    shard.clients.hot_slots.update(other, &[other], now, now + HOT_TIME);
     run_all(&mut cluster, [&increments(), "<INCR x; INCR a>"]);
     assert_eq!(counts(&mut cluster), (2, 4));
 }

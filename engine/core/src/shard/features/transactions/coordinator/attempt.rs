@@ -140,6 +140,8 @@ pub(super) struct Attempt {
     pub(super) pass: Pass,
     /// A slot has not taken a `Replace`, which a guess may have caused.
     pub(super) is_guessing_refused: bool,
+    /// How long it has waited for rounds that other members could have shared.
+    pub(super) shared_wait: Duration,
     /// The slots of the running member's steps and confirmed calls, and whether each was written.
     pub(super) used_slots: BTreeMap<Slot, bool>,
     /// The slots that refuse a member's first `Run` step while a blocked client comes first.

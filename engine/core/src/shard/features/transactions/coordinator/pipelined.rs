@@ -229,8 +229,10 @@ impl Runner {
         let slot =
             coordinator.slot_for_sequence(&[0, 1].map(|at| Program::of(&self.members[at].member)));
         let step = |it: &Program<'_>, condition| coordinator.submit_step(slot, it, condition);
+        let sent_at = task::now().moment;
         let result_of = |program: &Program<'_>, answer| {
-            Some(coordinator.on_submitted(slot, program, answer)?.and_then(|it| program.reply(it)))
+            let result = coordinator.on_submitted(slot, program, sent_at, answer)?;
+            Some(result.and_then(|it| program.reply(it)))
         };
         let scripts = &coordinator.gauges.submitted_scripts;
         scripts.add(1);

@@ -22,7 +22,8 @@ use crate::shard::protocol::step::{Commands, Condition, ReplyFormat, Step, StepA
 use crate::shard::runtime::task_runner::with_clients;
 use crate::shard::runtime::{call, task};
 
-/// How long after a leader's report transactions are submitted without an attempt of their own.
+/// How long after a leader's report transactions are submitted without an attempt of their own. The
+/// time that the submission has taken is added, since the next report takes about as long.
 pub(crate) const HOT_TIME: Duration = Duration::from_millis(100);
 /// A larger transaction is not forwarded.
 const FORWARDED_BYTES_MAX: usize = 4 << 20;
@@ -46,9 +47,9 @@ impl HotSlots {
     }
 
     /// Takes the report of the leader of `from`. A report of only other slots withdraws `from`.
-    pub(crate) fn update(&mut self, from: Slot, slots: &[Slot], now: Moment) {
+    pub(crate) fn update(&mut self, from: Slot, slots: &[Slot], now: Moment, end: Moment) {
         self.slots.retain(|slot, until| now < *until && (*slot != from || slots.is_empty()));
-        self.slots.extend(slots.iter().map(|slot| (*slot, now + HOT_TIME)));
+        self.slots.extend(slots.iter().map(|slot| (*slot, end)));
     }
 }
 
@@ -196,18 +197,19 @@ impl Coordinator {
     }
 
     /// Takes the report of the leader of `from`, to which the program was submitted.
-    fn record_hot_slots(&self, program: &Program<'_>, from: Slot, slots: &[Slot]) {
+    fn record_hot_slots(&self, program: &Program<'_>, from: Slot, slots: &[Slot], sent_at: Moment) {
         let known = known_slots(&self.locator, program.commands.iter().copied(), &[]);
         let is_declared = |slot: &Slot| known.contains(slot) && known.iter().any(|it| it != slot);
         let undeclared = slots.iter().min().filter(|_| !slots.iter().any(is_declared));
         let now = task::now().moment;
+        let end = now + HOT_TIME + now.since(sent_at);
         with_clients(|Clients { hot_slots, .. }, _, _| {
-            hot_slots.update(from, slots, now);
+            hot_slots.update(from, slots, now, end);
             if (undeclared.is_some() || !is_declared(&from))
                 && let Some(hash) = self.hash_of_script(program)
             {
                 hot_slots.by_script.remove(&hash);
-                hot_slots.by_script.extend(undeclared.map(|slot| (hash, (*slot, now + HOT_TIME))));
+                hot_slots.by_script.extend(undeclared.map(|slot| (hash, (*slot, end))));
             }
         });
     }
@@ -221,6 +223,7 @@ impl Coordinator {
     ) -> Option<Result<Vec<Vec<u8>>, Failure>> {
         let (scripts, count) = (&self.gauges.submitted_scripts, program.script().is_some().into());
         scripts.add(count);
+        let sent_at = task::now().moment;
         let answer = if let Some(deadlines) = &self.forwarded {
             let request = program.request(slot);
             queue_here(
@@ -233,7 +236,7 @@ impl Coordinator {
             call::slot(self.submit_step(slot, program, Condition::Always)).await
         };
         scripts.set(scripts.get() - count);
-        self.on_submitted(slot, program, answer)
+        self.on_submitted(slot, program, sent_at, answer)
     }
 
     pub(super) fn submit_step(
@@ -257,13 +260,14 @@ impl Coordinator {
         &self,
         slot: Slot,
         program: &Program<'_>,
+        sent_at: Moment,
         answer: ReplyResult,
     ) -> Option<Result<Vec<Vec<u8>>, Failure>> {
         let decode = |answer: Vec<u8>| {
             let Some(Submitted { hot_slots, reply }) = Submitted::decode(&answer) else {
                 return Err(Failure::of_command(answer));
             };
-            self.record_hot_slots(program, slot, &hot_slots);
+            self.record_hot_slots(program, slot, &hot_slots, sent_at);
             split_exec_reply(reply)
                 .map_err(|it| if program.is_exec { it } else { Failure::of_command(it.reply) })
         };

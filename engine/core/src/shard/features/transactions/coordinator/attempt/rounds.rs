@@ -26,6 +26,8 @@ const CALL_BYTES_MAX: usize = 1 << 20;
 const ROUND_REPLY_BYTES_MAX: Threshold = Threshold { normal: 128 << 20, low: 512 };
 /// How long a round waits for a slot that only a wrong guess may have named.
 const GUESSED_ROUND_TIME_MAX: Duration = Duration::from_secs(1);
+/// Slow rounds leave a batch this long to commit before a member times out.
+const COMMIT_TIME_MIN: Duration = Duration::from_secs(1);
 
 impl Attempt {
     /// Whether requests can be calls of the pass.
@@ -189,17 +191,15 @@ impl Attempt {
     async fn replace_in(&mut self, slots: &[Slot]) -> Result<(), AttemptError> {
         self.begin_round().await?;
         super::count_round();
-        let (deadline, mut conflicts, mut failure) = (call::deadline(), Vec::new(), None);
+        let (mut conflicts, mut failure) = (Vec::new(), None);
         for slots in slots.chunks(call::REQUESTS_IN_FLIGHT_MAX) {
             let request =
                 |slot: &Slot| Step::Replace(self.step_for(*slot)).to(*slot, Database::FIRST);
             let (requests, sent_at) = (slots.iter().map(request).collect(), task::now());
-            if self.pass.mode() == Mode::Guesses {
-                let limit = sent_at.moment + GUESSED_ROUND_TIME_MAX;
-                call::set_deadline(Some(deadline.map_or(limit, |it| it.min(limit))));
-            }
-            let answers = call::slots(requests).await;
-            call::set_deadline(deadline);
+            let answers = match self.pass.mode() {
+                Mode::Guesses => self.send_guessed(requests).await,
+                Mode::Waits | Mode::Steps => call::slots(requests).await,
+            };
             for (&slot, answer) in slots.iter().zip(answers) {
                 match self.on_answer(slot, answer, sent_at.wall) {
                     Err(AttemptError::Conflict(slots)) => conflicts.extend(slots),
@@ -211,6 +211,22 @@ impl Attempt {
             }
         }
         if conflicts.is_empty() { Ok(()) } else { Err(AttemptError::Conflict(conflicts)) }
+    }
+
+    /// Such a round has its own time limit. It does not use up the time of a batch, because on slow
+    /// nodes the members would take far longer one by one.
+    async fn send_guessed(&mut self, steps: Vec<SlotRequest<'static>>) -> Vec<ReplyResult> {
+        let (deadline, sent_at) = (call::deadline(), task::now().moment);
+        let limit = sent_at + GUESSED_ROUND_TIME_MAX;
+        call::set_deadline(Some(deadline.map_or(limit, |it| it.min(limit))));
+        let answers = call::slots(steps).await;
+        let wait = task::now().moment.since(sent_at);
+        self.shared_wait += wait;
+        call::set_deadline(deadline.map(|deadline| {
+            let spare = self.commit_deadline.map(|it| it.since(deadline + COMMIT_TIME_MIN));
+            deadline + wait.min(spare.unwrap_or_default())
+        }));
+        answers
     }
 
     fn step_for(&self, slot: Slot) -> Replace<'_> {
