@@ -1,7 +1,5 @@
 //! The round trips of scripts across slots. `--nocapture` shows the figures.
 
-use std::time::Duration;
-
 use piccolo_sim::reply::Value;
 
 use super::{CLIENTS, Cluster, Pipeline, eval, mean_round_trips, multi, numbers, replies};
@@ -101,9 +99,9 @@ fn a_queue_keeps_its_batches_on_slow_links_and_after_a_stall() {
     let mut cluster = Cluster::deployed(6, 1);
     let clients = cluster.connect(CLIENTS);
     cluster.repeat(&clients, 2, |_| vec![script.clone()]);
-    for (millis, stall) in [(50, SECOND * 3 / 2), (100, Duration::ZERO)] {
+    for millis in [20, 50] {
         cluster.world.network.conditions.delay_micros = (millis * 250, millis * 750);
-        cluster.world.stall_shards(3, stall);
+        cluster.world.stall_shards(3, SECOND * 3 / 2);
         let answers = cluster.repeat(&clients, 6, |_| vec![script.clone()]);
         assert_consecutive(replies(&answers).flat_map(numbers).collect());
         let mean = mean_round_trips(&answers) / millis as f64;
