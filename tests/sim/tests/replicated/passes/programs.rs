@@ -33,7 +33,7 @@ const COMMANDS: &str = "GET $c; INCR $c; INCRBY $c #; SET $c #; SET $c # NX GET;
     HINCRBY $h # 1; HDEL $h #; HMGET $h # #; SADD $s # #; SREM $s #; SISMEMBER $s #; \
     ZADD $z # #; ZINCRBY $z 1.5 #; ZSCORE $z #; ZPOPMIN $z; ZRANGE $z 0 -1 WITHSCORES; DEL $l; \
     DEL $c $l $z; EXISTS $h $s $l; TYPE $z; LMOVE $l $l LEFT RIGHT; LMOVE $l $l RIGHT RIGHT; \
-    RPOPLPUSH $l $l; SMOVE $s $s #; MSETNX $c # $c #";
+    RPOPLPUSH $l $l; SMOVE $s $s #; MSETNX $c # $c #; LMPOP 2 $l $l LEFT; XREAD STREAMS x y 0 0";
 /// The sources of COPY and SUNIONSTORE count as hits and misses only across slots.
 const TRANSFERS: &str = "RENAME $l $l; RENAME $c $c; COPY $h $h REPLACE; SUNIONSTORE $s $s $s";
 const UNORDERED_COMMANDS: &str = "SMEMBERS $s; HKEYS $h; KEYS [chs]?; KEYS [lz]?";

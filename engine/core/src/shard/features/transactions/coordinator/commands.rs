@@ -554,7 +554,7 @@ impl Call<'_> {
             answers = self.run_all(requests(self)).await?;
         }
         let names: Vec<&[u8]> = keys.map(|index| args.get(index)).collect();
-        Ok(merge_streams(&answers, &names, format.resp3))
+        merge_streams(&answers, &names, format.resp3).ok_or(AttemptError::Lost)
     }
 
     /// An empty scratch keyspace, for local copies of keys from several slots.
@@ -647,24 +647,25 @@ fn count_reply(count: usize) -> Vec<u8> {
 }
 
 /// Merges the replies of XREAD from several slots, with the streams in the order of `names`.
-fn merge_streams(answers: &[Vec<u8>], names: &[&[u8]], resp3: bool) -> Vec<u8> {
+/// Returns `None` for a reply of another shape, which a guess can be.
+fn merge_streams(answers: &[Vec<u8>], names: &[&[u8]], resp3: bool) -> Option<Vec<u8>> {
     let mut streams = Vec::new();
     for answer in answers {
-        let header = answer.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let header = answer.iter().position(|byte| *byte == b'\n')? + 1;
         let (count, mut rest) = (answer[1..header].trim_ascii_end(), &answer[header..]);
         for _ in 0..number::parse_u64(count).unwrap_or(0) {
             // A stream is its name and its entries, in RESP2 inside an array of their own.
             let start = if resp3 { 0 } else { b"*2\r\n".len() };
-            let end_of = |at: usize| at + value::skip(&rest[at..]).ok().flatten().unwrap_or(0);
-            let name_end = end_of(start);
+            let end_of = |at: usize| Some(at + value::skip(rest.get(at..)?).ok()??);
+            let name_end = end_of(start)?;
             let name = value::bulk(&rest[start..name_end]);
             let stream;
-            (stream, rest) = rest.split_at(end_of(name_end));
+            (stream, rest) = rest.split_at(end_of(name_end)?);
             streams.push((names.iter().position(|it| Some(*it) == name), stream));
         }
     }
     streams.sort_by_key(|(position, _)| *position);
-    write_reply(resp3, |reply: &mut Reply<'_>| {
+    Some(write_reply(resp3, |reply: &mut Reply<'_>| {
         match streams.len() {
             0 => reply.null_array(),
             count if resp3 => reply.map(count),
@@ -673,5 +674,5 @@ fn merge_streams(answers: &[Vec<u8>], names: &[&[u8]], resp3: bool) -> Vec<u8> {
         for (_, stream) in &streams {
             reply.raw(stream);
         }
-    })
+    }))
 }
