@@ -24,6 +24,7 @@ use generator::Generator;
 use generator::commands::{CommandGenerator, query_key_position};
 use generator::json::{self, JsonGenerator};
 use generator::key_value::KeyValueGenerator;
+use generator::look_aside::LookAsideGenerator;
 use generator::producer::{Producer, Topics};
 use generator::ycsb::{Inserts, YcsbGenerator};
 use plan::Plan;
@@ -44,6 +45,11 @@ pub(crate) fn run(plan: &Plan) -> Result<Report, LoadgenError> {
     let slots = plan.load_slot_map(address).map_err(LoadgenError::Runtime)?;
     let run = Run { plan, slots, writer: plan.series.begin_run(plan.target.to_string())? };
     let measured = match &plan.workload.kind {
+        WorkloadKind::LookAside => match plan.target.protocol {
+            ProtocolKind::Resp | ProtocolKind::RespCluster => run.look_aside::<Resp>(),
+            ProtocolKind::Http => run.look_aside::<Http>(),
+            ProtocolKind::Native => run.look_aside::<NativeProtocol>(),
+        },
         WorkloadKind::KeyValue(mix) => match plan.target.protocol {
             ProtocolKind::Resp | ProtocolKind::RespCluster => run.key_value::<Resp>(mix),
             ProtocolKind::Http => run.key_value::<Http>(mix),
@@ -68,6 +74,11 @@ impl Run<'_> {
     fn key_value<P: Protocol>(self, mix: &OperationMix) -> Result<Measurements, String> {
         let plan = self.plan;
         self.measure(|worker| KeyValueGenerator::<P>::new(plan, mix, worker))
+    }
+
+    fn look_aside<P: Protocol>(self) -> Result<Measurements, String> {
+        let plan = self.plan;
+        self.measure(|worker| LookAsideGenerator::<P>::new(plan, worker))
     }
 
     fn commands(self, templates: &[Template]) -> Result<Measurements, String> {

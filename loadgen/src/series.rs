@@ -47,6 +47,9 @@ pub(crate) struct Point {
     pub(crate) operations: u64,
     pub(crate) operations_per_second: f64,
     pub(crate) errors: u64,
+    /// The hits among all lookups of `--workload cache`, including the failed ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hit_percent: Option<f64>,
     /// `None` if no request succeeded.
     pub(crate) latency_us: Option<LatencyPercentiles>,
 }
@@ -70,6 +73,8 @@ struct Interval {
     start_nanos: u64,
     end_nanos: u64,
     errors: u64,
+    lookups: u64,
+    hits: u64,
     /// In microseconds. It grows with the highest value.
     latency: Histogram<u64>,
 }
@@ -78,7 +83,7 @@ impl Interval {
     /// An interval of no length, with a histogram of `digits` significant digits.
     fn starting_at(start_nanos: u64, digits: u8) -> Self {
         let latency = Histogram::new(digits).expect("the digits are at most 5");
-        Self { start_nanos, end_nanos: start_nanos, errors: 0, latency }
+        Self { start_nanos, end_nanos: start_nanos, errors: 0, lookups: 0, hits: 0, latency }
     }
 
     fn nanos(&self) -> u64 {
@@ -89,6 +94,8 @@ impl Interval {
     fn merge(&mut self, other: &Self) {
         self.end_nanos = self.end_nanos.max(other.end_nanos);
         self.errors += other.errors;
+        self.lookups += other.lookups;
+        self.hits += other.hits;
         self.latency.add(&other.latency).expect("the histogram resizes itself");
     }
 
@@ -100,6 +107,7 @@ impl Interval {
             operations: self.latency.len(),
             operations_per_second: self.latency.len() as f64 / seconds,
             errors: self.errors,
+            hit_percent: (self.lookups > 0).then(|| 100.0 * self.hits as f64 / self.lookups as f64),
             latency_us: (!self.latency.is_empty()).then(|| LatencyPercentiles::of(&self.latency)),
         }
     }

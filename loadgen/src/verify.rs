@@ -73,7 +73,8 @@ fn validate_flags(flags: &VerifyFlags) -> Result<(), LoadgenError> {
         ));
     }
     let (clients, target) = (&flags.clients, &flags.targets[0]);
-    if let Some(model) = flags.models.iter().find(|model| **model != ModelKind::Register)
+    if let Some(model) =
+        flags.models.iter().find(|model| !matches!(model, ModelKind::Register | ModelKind::Cache))
         && !target.protocol.is_resp()
     {
         return wrong(format!("--model {} needs the Redis protocol: use resp://", model.name()));

@@ -24,8 +24,10 @@ pub(crate) struct Workload {
 
 #[derive(Clone, Debug)]
 pub(crate) enum WorkloadKind {
-    /// `--ratio`, the only workload for every protocol.
+    /// `--ratio`, in any protocol.
     KeyValue(OperationMix),
+    /// A get, and a set after each miss, in any protocol.
+    LookAside,
     Commands(Vec<Template>),
     /// The operations are [`YcsbOp::ALL`].
     Ycsb {
@@ -102,6 +104,14 @@ impl Workload {
     fn json(mix: JsonMix) -> Self {
         let operations = JsonOp::NAMES.map(str::to_owned).into_iter().zip(mix.0).collect();
         Self { kind: WorkloadKind::Json(mix), operations }
+    }
+
+    fn look_aside() -> Self {
+        Self { kind: WorkloadKind::LookAside, operations: vec![("lookup".to_owned(), 1)] }
+    }
+
+    pub(crate) fn is_look_aside(&self) -> bool {
+        matches!(self.kind, WorkloadKind::LookAside)
     }
 
     pub(crate) fn messaging(&self) -> Option<Messaging> {

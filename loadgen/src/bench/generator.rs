@@ -3,6 +3,7 @@
 pub(super) mod commands;
 pub(super) mod json;
 pub(super) mod key_value;
+pub(super) mod look_aside;
 pub(super) mod producer;
 pub(super) mod ycsb;
 

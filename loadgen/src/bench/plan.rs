@@ -87,7 +87,9 @@ impl Plan {
     /// Checks that the target's protocol can carry the workload.
     pub(crate) fn check_protocol(&self) -> Result<(), String> {
         let target = &self.target;
-        if !target.protocol.is_resp() && !matches!(self.workload.kind, WorkloadKind::KeyValue(_)) {
+        if !target.protocol.is_resp()
+            && !matches!(self.workload.kind, WorkloadKind::KeyValue(_) | WorkloadKind::LookAside)
+        {
             return Err(format!("--command and --workload need RESP: use --ratio for {target}"));
         }
         let is_url_safe = |letter: char| letter.is_ascii_alphanumeric() || ":._-".contains(letter);

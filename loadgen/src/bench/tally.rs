@@ -48,6 +48,8 @@ pub(super) struct Tally {
     open_loop: bool,
     /// Whether the time series shows deliveries of messages instead of replies.
     is_messaging: bool,
+    /// Whether every operation is a lookup, so that the time series has a hit ratio.
+    is_look_aside: bool,
     /// By operation: the time from when a request was due until its answer.
     pub(super) latency: Vec<Histogram<u64>>,
     /// By operation: the time from when a request was sent until its answer.
@@ -94,7 +96,11 @@ impl Tally {
     pub(super) fn of(plan: &Plan, window: MeasurementWindow) -> Self {
         let Plan { workload, requests_per_second, .. } = plan;
         let tally = Self::new(window, requests_per_second.is_some(), workload.operations.len());
-        Self { is_messaging: workload.messaging().is_some(), ..tally }
+        Self {
+            is_messaging: workload.messaging().is_some(),
+            is_look_aside: workload.is_look_aside(),
+            ..tally
+        }
     }
 
     fn new(window: MeasurementWindow, open_loop: bool, operation_count: usize) -> Self {
@@ -102,6 +108,7 @@ impl Tally {
             window,
             open_loop,
             is_messaging: false,
+            is_look_aside: false,
             latency: vec![latency_histogram(); operation_count],
             service_time: vec![latency_histogram(); if open_loop { operation_count } else { 0 }],
             delivery_latency: latency_histogram(),
@@ -141,6 +148,9 @@ impl Tally {
         self.answer_count += 1;
         if !self.is_in_measurement_window(request.scheduled_at) {
             return;
+        }
+        if self.is_look_aside {
+            self.in_series(|series| series.record_lookup(now, matches!(answer, Answer::Value(_))));
         }
         match answer {
             Answer::Done | Answer::Value(_) => {}

@@ -19,14 +19,16 @@ const EVENTS_MAX: usize = 30;
 /// The name and the intervals of one series.
 pub(super) type Timeline<'a> = (&'a str, &'a [Point]);
 
-/// Both charts, and the table of gaps and errors. Of several timelines, only p99 is drawn.
+/// The charts, and the table of gaps and errors. Of several timelines, only p99 is drawn.
 pub(super) fn render(timelines: &[Timeline<'_>]) -> String {
     let length = timelines.iter().map(|(_, points)| span(points).1).fold(0.0, f64::max);
     let middle = |point: &Point| point.start_seconds + point.seconds / 2.0;
-    let (mut rates, mut latencies) = (Vec::new(), Vec::new());
+    let (mut rates, mut latencies, mut hits) = (Vec::new(), Vec::new(), Vec::new());
     for &(name, points) in timelines {
         let rate = points.iter().map(|point| (middle(point), Some(point.operations_per_second)));
         rates.push(Line { name: name.to_owned(), points: rate.collect() });
+        let percents = points.iter().map(|point| (middle(point), point.hit_percent));
+        hits.push(Line { name: name.to_owned(), points: percents.collect() });
         let all: Vec<_> = points.iter().map(|at| (middle(at), at.latency_us.as_ref())).collect();
         match latency::percentile_lines(&all) {
             lines if timelines.len() == 1 => latencies.extend(lines),
@@ -41,7 +43,7 @@ pub(super) fn render(timelines: &[Timeline<'_>]) -> String {
         lines: rates,
         marks: marks(timelines),
     };
-    let first = throughput.render();
+    let mut charts = throughput.render();
     let latency = LineChart {
         title: "Latency over time",
         caption: "By the time of the reply; log scale",
@@ -49,7 +51,13 @@ pub(super) fn render(timelines: &[Timeline<'_>]) -> String {
         lines: latencies,
         ..throughput
     };
-    first + &latency.render() + &event_table(timelines)
+    charts += &latency.render();
+    if values(&hits).next().is_some() {
+        let (title, caption) = ("Hit ratio over time", "Percent of all lookups");
+        let y = Axis::up_to(100.0, quantity);
+        charts += &LineChart { title, caption, y, lines: hits, ..latency }.render();
+    }
+    charts + &event_table(timelines)
 }
 
 /// The length of the longest gap, in words.
@@ -127,6 +135,7 @@ mod tests {
             operations,
             operations_per_second: operations as f64 * 10.0,
             errors: 0,
+            hit_percent: None,
             latency_us: None,
         };
         longest_gap(&replies_per_tick.iter().enumerate().map(point).collect::<Vec<_>>())

@@ -37,6 +37,7 @@ fn model_table(verdict: &Verdict) -> String {
             ("refused", findings.refused),
             ("unknown", findings.unknown),
             ("reads", findings.reads),
+            ("misses", findings.misses),
             ("unchecked", findings.unchecked),
         ];
         findings.anomaly_counts().into_iter().chain(requests)

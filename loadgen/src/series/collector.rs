@@ -74,6 +74,13 @@ impl Recorder {
         self.tick.latency.record_n(micros, count).expect("the histogram resizes itself");
     }
 
+    /// Counts an operation toward the hit ratio.
+    pub(crate) fn record_lookup(&mut self, now: u64, is_hit: bool) {
+        self.advance(now);
+        self.tick.lookups += 1;
+        self.tick.hits += u64::from(is_hit);
+    }
+
     pub(crate) fn record_error(&mut self, now: u64) {
         self.advance(now);
         self.tick.errors += 1;

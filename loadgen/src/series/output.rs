@@ -133,7 +133,8 @@ fn live_line(point: &Point) -> String {
         format!("p50 {:6}  p99 {:6}  max {:7} us", us.p50, us.p99, us.max)
     });
     let (end, rate) = (point.start_seconds + point.seconds, point.operations_per_second);
-    format!("{end:6.1} s {rate:9.0} ops/s {:6} errors  {latency}\n", point.errors)
+    let hits = point.hit_percent.map(|it| format!("{it:5.1} % hits  ")).unwrap_or_default();
+    format!("{end:6.1} s {rate:9.0} ops/s {:6} errors  {hits}{latency}\n", point.errors)
 }
 
 fn parse_interval(text: &str) -> Result<u64, String> {

@@ -37,6 +37,8 @@ pub(super) struct Checker {
     is_reading_back: bool,
     /// The value of `--strict-unknown`.
     pub(super) is_unknown_strict: bool,
+    /// Whether any read may miss.
+    pub(super) is_cache: bool,
 }
 
 impl Checker {
@@ -59,6 +61,7 @@ impl Checker {
             findings: Findings::default(),
             is_reading_back: false,
             is_unknown_strict: false,
+            is_cache: false,
         }
     }
 
@@ -101,6 +104,10 @@ impl Checker {
     ) {
         self.findings.reads += 1;
         self.findings.read_back += u64::from(self.is_reading_back);
+        if self.is_cache && number == Some(0) {
+            self.findings.misses += 1;
+            return;
+        }
         let check = |number| self.registers[key].check_read(bounds, number);
         let Some(anomaly) = number.map_or(Some(Anomaly::Corrupt), check) else {
             let seen = &mut self.newest_write_seen[client * self.registers.len() + key];
@@ -114,6 +121,9 @@ impl Checker {
             "{address} has {number} in {name}; {newest_executed} was \
              acknowledged, {newest_seen_by_reader} seen before"
         );
+        // A cache may lose a write. Its fault is to return the earlier value.
+        let anomaly =
+            if self.is_cache && anomaly == Anomaly::Lost { Anomaly::Stale } else { anomaly };
         self.findings.record_anomaly(anomaly, 1, &detail);
     }
 }
@@ -267,6 +277,23 @@ mod tests {
             "{:?}",
             checker.findings.faults
         );
+    }
+
+    #[test]
+    fn a_cache_may_miss_but_never_returns_to_an_older_value() {
+        let mut checker = Checker { is_cache: true, ..checker() };
+        let [old, current] = [2, 3].map(|number| value(&checker, number));
+        assert_eq!(receive_read(&mut checker, 0, &current), [0, 0, 0]);
+        assert_eq!(receive_read(&mut checker, 0, b""), [0, 0, 0]);
+        assert_eq!(receive_read(&mut checker, 1, &old), [0, 1, 0]);
+        assert_eq!((checker.findings.reads, checker.findings.misses), (3, 1));
+    }
+
+    #[test]
+    fn a_cache_that_always_misses_proves_nothing() {
+        let mut checker = Checker { is_cache: true, ..checker() };
+        receive_read(&mut checker, 0, b"");
+        assert_eq!(checker.findings.reason_if_inconclusive().unwrap(), "every read was a miss");
     }
 
     #[test]

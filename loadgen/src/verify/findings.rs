@@ -24,7 +24,7 @@ pub(super) enum Anomaly {
 pub(crate) struct Findings {
     /// Reads older than the last acknowledged write, and elements that a queue never delivered.
     pub(crate) lost: u64,
-    /// Reads older than what the same reader had seen.
+    /// Reads older than what the same reader had seen, and all outdated values of a cache.
     pub(crate) stale: u64,
     /// Values that are damaged, belong to another key, or come from a write that was refused or not
     /// yet attempted.
@@ -49,6 +49,8 @@ pub(crate) struct Findings {
     pub(crate) unknown: u64,
     /// Reads that returned a value or a miss, and so were checked.
     pub(crate) reads: u64,
+    /// Reads of the cache model that found no value; part of `reads`.
+    pub(crate) misses: u64,
     /// Reads at the end, after all writes; part of `reads`.
     pub(crate) read_back: u64,
     /// Reads of the final read-back that never succeeded.
@@ -115,9 +117,12 @@ impl Findings {
     pub(super) fn reason_if_inconclusive(&self) -> Option<String> {
         let Self { acknowledged, unchecked, unread, .. } = *self;
         let note = self.notes.first().map_or("no error was reported", String::as_str);
-        (acknowledged <= unchecked || unread > 0).then(|| {
-            format!("{acknowledged} writes acknowledged, {unread} final reads failed; {note}")
-        })
+        if acknowledged <= unchecked || unread > 0 {
+            return Some(format!(
+                "{acknowledged} writes acknowledged, {unread} final reads failed; {note}"
+            ));
+        }
+        (self.misses > 0 && self.misses == self.reads).then(|| "every read was a miss".into())
     }
 
     /// Keeps the message, unless it is a duplicate or the list is full. Changes no counter.
@@ -139,6 +144,7 @@ impl Findings {
         self.refused += other.refused;
         self.unknown += other.unknown;
         self.reads += other.reads;
+        self.misses += other.misses;
         self.read_back += other.read_back;
         self.unread += other.unread;
         self.cut += other.cut;
@@ -165,6 +171,9 @@ impl Findings {
              {unknown} unknown"
         )?;
         writeln!(out, "reads     {reads}, {read_back} of them at the end, {} failed", self.unread)?;
+        if self.misses > 0 {
+            writeln!(out, "misses    {} reads of the cache found no value", self.misses)?;
+        }
         writeln!(
             out,
             "links     {} closed with requests in flight, {} while idle; {} requests redirected",

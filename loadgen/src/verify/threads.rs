@@ -77,11 +77,13 @@ impl Share {
 
     fn run(self, protocol: ProtocolKind, series: Recorder) -> Result<Findings, String> {
         match (self.model, protocol) {
-            (ModelKind::Register, ProtocolKind::Http) => self.run_registers::<Http>(series),
-            (ModelKind::Register, ProtocolKind::Native) => {
+            (ModelKind::Register | ModelKind::Cache, ProtocolKind::Http) => {
+                self.run_registers::<Http>(series)
+            }
+            (ModelKind::Register | ModelKind::Cache, ProtocolKind::Native) => {
                 self.run_registers::<NativeProtocol>(series)
             }
-            (ModelKind::Register, _) => self.run_registers::<Resp>(series),
+            (ModelKind::Register | ModelKind::Cache, _) => self.run_registers::<Resp>(series),
             (ModelKind::Counter, _) => self.run_objects::<Counter>(series),
             (ModelKind::Queue, _) => self.run_objects::<Queue>(series),
             (ModelKind::Transfer, _) => self.run_objects::<Bank>(series),
@@ -90,8 +92,11 @@ impl Share {
 
     fn run_registers<P: Protocol>(self, series: Recorder) -> Result<Findings, String> {
         let Plan { run_id, key_count, client_count, value_bytes, .. } = self.plan;
-        let first_key = (self.number as u64) << 32;
+        let is_cache = self.model == ModelKind::Cache;
+        // Each thread of the two models has its own keys.
+        let first_key = (self.number as u64) << 32 | u64::from(is_cache) << 31;
         let mut checker = Checker::new(run_id, first_key, key_count, client_count, value_bytes);
+        checker.is_cache = is_cache;
         checker.is_unknown_strict = self.plan.is_unknown_strict;
         Worker::<P, _>::new(self.plan, self.number, checker)?.run(Some(series))
     }

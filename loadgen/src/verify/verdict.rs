@@ -22,6 +22,8 @@ pub(crate) enum ModelKind {
     Queue,
     /// MULTI across slots: each transfer is applied once, and atomically
     Transfer,
+    /// SET and GET: a read misses, or is no older than the last acknowledged write
+    Cache,
 }
 
 impl ModelKind {
@@ -31,6 +33,7 @@ impl ModelKind {
             Self::Counter => "counter",
             Self::Queue => "queue",
             Self::Transfer => "transfer",
+            Self::Cache => "cache",
         }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct DataFlags {
     /// Number of keys, records, queues or channels [default: 1m; 1 for queue and pubsub]
     #[arg(short = 'r', long, value_name = "N", value_parser = number)]
     keys: Option<u64>,
-    /// Start of every key [default: "key:"; "doc:" for json; none for other --workload]
+    /// Start of every key [default: "key:"; "doc:" for json; none for YCSB, queue and pubsub]
     #[arg(long, value_name = "TEXT")]
     pub(crate) key_prefix: Option<String>,
     /// Key size [default: the prefix and 12 digits]
@@ -82,6 +82,8 @@ enum Preset {
     Pubsub,
     /// JSON.GET and JSON.SET of single fields and whole documents
     Json,
+    /// A look-aside cache: GET, and SET after a miss, with the hit ratio over time
+    Cache,
 }
 
 impl Preset {
@@ -94,7 +96,7 @@ impl Preset {
             Self::D => &[(Read, 95), (Insert, 5)],
             Self::E => &[(Scan, 95), (Insert, 5)],
             Self::F => &[(Read, 50), (ReadModifyWrite, 50)],
-            Self::Queue | Self::Pubsub | Self::Json => return None,
+            Self::Queue | Self::Pubsub | Self::Json | Self::Cache => return None,
         })
     }
 }
@@ -112,7 +114,9 @@ impl DataFlags {
 
     pub(crate) fn key_distribution(&self, mix: &MixFlags) -> KeyDistribution {
         mix.dist.unwrap_or(match self.workload {
-            None | Some(Preset::Queue | Preset::Pubsub | Preset::Json) => KeyDistribution::Uniform,
+            None | Some(Preset::Queue | Preset::Pubsub | Preset::Json | Preset::Cache) => {
+                KeyDistribution::Uniform
+            }
             Some(Preset::D) => KeyDistribution::Latest,
             Some(_) => KeyDistribution::Scrambled,
         })
@@ -123,6 +127,7 @@ impl DataFlags {
         let workload = match self.workload.map(Preset::ycsb_weights) {
             Some(Some(weights)) => Workload::ycsb(weights, false),
             Some(None) if self.is_json() => self.json(mix)?,
+            Some(None) if self.workload == Some(Preset::Cache) => Workload::look_aside(),
             Some(None) => self.messaging(mix, clients),
             None if self.command.is_empty() => {
                 Workload::key_value(mix.ratio.clone().map_or_else(|| "get=9,set=1".parse(), Ok)?)
@@ -136,7 +141,9 @@ impl DataFlags {
     pub(crate) fn load_phase(&self) -> Result<Workload, String> {
         let workload = self.workload(&MixFlags::default(), 1)?;
         match &workload.kind {
-            WorkloadKind::KeyValue(_) => Ok(Workload::key_value(OperationMix::only(Op::Set))),
+            WorkloadKind::KeyValue(_) | WorkloadKind::LookAside => {
+                Ok(Workload::key_value(OperationMix::only(Op::Set)))
+            }
             WorkloadKind::Ycsb { .. } => Ok(Workload::ycsb(&[(YcsbOp::Insert, 1)], true)),
             WorkloadKind::Commands(templates) => {
                 let parts = templates[0].words.iter().flatten();
@@ -204,7 +211,7 @@ impl DataFlags {
         let no_key = (lacks(Part::Key), "without __key__");
         let no_draw = (no_key.0 && lacks(Part::Number), "without __key__ or __rand_int__");
         let no_data = (lacks(Part::Data), "without __data__");
-        let preset = (self.workload.is_some(), "with --workload");
+        let preset = (self.workload.is_some() && !workload.is_look_aside(), "with --workload");
         let commands = (!self.command.is_empty(), "with --command");
         let no_messages = (workload.messaging().is_none(), "without --workload queue or pubsub");
         let no_json = (!self.is_json(), "without --workload json");

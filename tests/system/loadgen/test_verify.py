@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.harness.nodes import cluster, joining, settle
+from tests.harness.nodes import Server, cluster, joining, settle
 from tests.harness.project import PICCOLO
 from tests.harness.waiting import PATIENCE, until
 from tests.system.loadgen.program import (
@@ -64,6 +64,24 @@ def test_a_restart_without_data_is_found(redis, model, tmp_path):
         code, found = finish(run)
     assert code == 4 and found["models"][model]["lost"] > 0, found
     assert "<h2>Failed</h2>" in report.read_text() and found["faults"][0] in report.read_text()
+
+
+@pytest.mark.parametrize(("fault", "expected"), [("DEL", (0, [])), ("SET", (4, ["stale"]))])
+def test_a_cache_may_lose_a_key_but_not_return_its_old_value(
+    redis: Server, fault: str, expected: tuple[int, list[str]]
+) -> None:
+    client = redis.connect()
+    with verifying(url(redis), "--model=cache", "--keys=1", "-c2") as verify:
+        await_commands(redis, 500)
+        key = client.call("RANDOMKEY")
+        old = client.call("GET", key)
+        await_commands(redis, 500)
+        # No further write of loadgen may hide the change.
+        client.call("ACL", "SETUSER", "default", "-set")
+        client.call(*(("DEL", key) if fault == "DEL" else ("MSET", key, old)))
+        code, found = finish(verify)
+    assert (code, [name for name in ANOMALIES if found[name]]) == expected, found
+    assert fault == "SET" or 0 < found["misses"] < found["reads"]
 
 
 def test_lost_connections_cause_no_false_alarm_and_no_other_key_is_used(redis):

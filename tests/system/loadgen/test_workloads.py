@@ -3,6 +3,7 @@
 import contextlib
 import json
 import shlex
+from pathlib import Path
 
 import pytest
 
@@ -37,6 +38,19 @@ def test_every_workload_runs_through_either_port(node, scheme, port):
         report = json.loads(done.stdout)
         row = report["by_operation"][-1]
         assert (row["operation"], row["count"], report["misses"]) == (operation, count, 0)
+
+
+@pytest.mark.parametrize("scheme", ["resp", "capnp"])
+def test_a_lookup_fills_its_key_and_counts_toward_the_hit_ratio(
+    node: Node, scheme: str, tmp_path: Path
+) -> None:
+    series, report = tmp_path / "series.json", tmp_path / "report.html"
+    load = ["--workload=cache", "--keys=10", "--dist=seq", "-n40", "-c1", f"--key-prefix={scheme}"]
+    output = ["--live", "--interval=1h", f"--series={series}", f"--report={report}"]
+    done = loadgen("run", url(node).replace("resp", scheme), *load, *output)
+    assert "10 misses" in done.stdout and "75.0 % hits" in done.stderr
+    assert [row["hit_percent"] for row in json.loads(series.read_text())] == [75]
+    assert "Hit ratio over time" in report.read_text()
 
 
 def test_json_writes_documents_of_the_chosen_size_and_edits_every_item(node: Node) -> None:
