@@ -5,6 +5,7 @@ mod backoff;
 mod checkpoints;
 mod diffs;
 mod incremental;
+mod learners;
 mod votes;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -28,6 +29,7 @@ use super::unsynced_limit::UnsyncedPool;
 use backoff::Backoff;
 use checkpoints::ShardRewriteProgress;
 use incremental::IncrementalCheckpoint;
+use learners::LearnerCheckpoints;
 use votes::Votes;
 
 /// How long changes are batched unless a caller waits for them. A killed process loses the batch,
@@ -75,10 +77,11 @@ pub struct WalBuffer {
     /// their leader or a large snapshot arrived. The WAL keeps their older state until a new
     /// checkpoint completes.
     unlogged_slots: SlotSet,
-    /// Since when there have been unlogged slots.
+    /// Since when there have been unlogged slots other than queued learners.
     unlogged_since: UnixMillis,
-    /// The unlogged slots that are too large to checkpoint in one turn.
+    /// The unlogged slots that are too large to checkpoint in one turn, or are queued learners.
     incremental_checkpoints: BTreeMap<Slot, IncrementalCheckpoint>,
+    learners: LearnerCheckpoints,
     /// The growing pause before a large slot that the disk fell behind is checkpointed again.
     checkpoint_backoff: Backoff,
     /// Slots that already have a checkpoint in the current rewrite.
@@ -120,6 +123,7 @@ impl WalBuffer {
             unlogged_slots: SlotSet::default(),
             unlogged_since: UnixMillis(0),
             incremental_checkpoints: BTreeMap::new(),
+            learners: LearnerCheckpoints::default(),
             checkpoint_backoff: Backoff::default(),
             open_diffs: BTreeMap::new(),
             votes: Votes::default(),
@@ -181,6 +185,9 @@ impl WalBuffer {
     /// Makes a slot unlogged because the disk cannot keep up: its changes are skipped from now on.
     /// A new checkpoint ends that; a large slot gets it only after a backoff pause.
     pub fn suspend_logging(&mut self, slot: Slot, slot_bytes: usize) {
+        if self.is_queued_learner(slot) {
+            return self.restart_checkpoint(slot);
+        }
         self.mark_unlogged(slot);
         self.postpone_checkpoint(slot, slot_bytes);
     }
@@ -189,6 +196,7 @@ impl WalBuffer {
     fn mark_unlogged(&mut self, slot: Slot) {
         self.unlogged_since = self.durable_until_time();
         self.unlogged_slots.insert(slot);
+        self.learners.queued.remove(slot);
     }
 
     /// Whether the slot's changes are skipped until its next checkpoint.
@@ -355,6 +363,7 @@ impl WalBuffer {
     pub fn on_disk_status(&mut self, status: DiskStatus) -> u64 {
         if self.unsynced.remove_through(status.synced) {
             self.stalled_since = None;
+            self.learners.on_synced(status.synced, self.now.moment);
         }
         if status.rewrites != self.status.rewrites {
             self.rewrite = Some(ShardRewriteProgress::default());
@@ -456,7 +465,7 @@ impl WalBuffer {
 
     /// The wall-clock time up to which all changes are durable.
     pub fn durable_until_time(&self) -> UnixMillis {
-        if self.has_unlogged_slots() {
+        if self.has_unlogged_voters() {
             return self.unlogged_since;
         }
         self.unsynced.oldest_sealed_at().unwrap_or(self.now).wall

@@ -192,6 +192,7 @@ impl Instance {
                 wal.expect_snapshot(slot, history.table.bytes());
                 wal.restart_checkpoint(slot);
             }
+            3 if wal.queue_learner_snapshot(slot, history.table.bytes()) => {}
             _ if matches!(record, Record::Rename(_)) => {
                 wal.log_change_with_rename(&history.state(index), &records);
             }

@@ -130,9 +130,10 @@ impl WalBuffer {
     /// Clears a slot's unlogged mark and checkpoint progress, when its WAL state is superseded.
     pub(super) fn reset_slot(&mut self, slot: Slot) {
         self.unlogged_slots.remove(slot);
-        if self.incremental_checkpoints.remove(&slot).is_some() {
+        if self.incremental_checkpoints.remove(&slot).is_some() && !self.is_queued_learner(slot) {
             self.checkpoint_backoff.on_checkpoint_ended(self.now.moment);
         }
+        self.learners.queued.remove(slot);
         self.restart_rewrite_checkpoint(slot);
     }
 
@@ -197,7 +198,7 @@ impl WalBuffer {
     }
 
     /// Writes about one block of checkpoints for unlogged slots: small slots whole while the disk
-    /// has spare capacity, then chunks of one large slot.
+    /// has spare capacity, then chunks of incremental checkpoints.
     pub(super) fn checkpoint_unlogged_slots(&mut self, slots: &impl SlotSource) {
         let (mut written, mut from) = (0, 0);
         while written < BLOCK_BYTES_TARGET
@@ -226,9 +227,11 @@ impl WalBuffer {
 
     /// When [`Self::checkpoint_unlogged_slots`] has work.
     pub(super) fn unlogged_checkpoint_deadline(&self) -> Moment {
-        let large =
-            self.incremental_checkpoints.values().map(IncrementalCheckpoint::next_chunk_at).min();
-        large.filter(|_| !self.has_small_unlogged_slots()).unwrap_or_default().max(self.now.moment)
+        if self.has_small_unlogged_slots() {
+            return self.now.moment;
+        }
+        let next = self.unpaused_checkpoints().map(|(_, it)| it.next_chunk_at()).min();
+        next.unwrap_or(Moment::NEVER).max(self.now.moment)
     }
 
     /// Continues the WAL rewrite by the bytes that are owed. Writes about one block at most. After

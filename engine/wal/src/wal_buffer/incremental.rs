@@ -51,6 +51,11 @@ struct CheckpointProgress {
 }
 
 impl IncrementalCheckpoint {
+    /// The checkpoint of a snapshot that has just arrived.
+    pub(super) fn planned(now: Moment) -> Self {
+        Self { unlogged_since: now, ..Self::default() }
+    }
+
     /// When the next chunk may be written: at once if urgent or started, or else after the pause.
     pub(super) fn next_chunk_at(&self) -> Moment {
         if self.is_urgent || self.progress.is_some() { Moment(0) } else { self.resumes_at }
@@ -84,11 +89,9 @@ impl WalBuffer {
     /// unlogged, and is checkpointed over the next turns. Does nothing for a small slot.
     pub fn expect_snapshot(&mut self, slot: Slot, slot_bytes: usize) {
         if self.is_large_slot(slot_bytes) {
-            let (unlogged_since, is_due_to_disk_lag) = (self.now.moment, self.is_unlogged(slot));
             let planned = IncrementalCheckpoint {
-                unlogged_since,
-                is_due_to_disk_lag,
-                ..IncrementalCheckpoint::default()
+                is_due_to_disk_lag: self.is_unlogged(slot),
+                ..IncrementalCheckpoint::planned(self.now.moment)
             };
             self.incremental_checkpoints.entry(slot).or_insert(planned);
             self.mark_unlogged(slot);
@@ -127,6 +130,7 @@ impl WalBuffer {
     pub fn prioritize_checkpoint(&mut self, slot: Slot) {
         if let Some(checkpoint) = self.incremental_checkpoints.get_mut(&slot) {
             checkpoint.is_urgent = true;
+            self.mark_unlogged(slot);
         }
     }
 
@@ -148,12 +152,15 @@ impl WalBuffer {
     }
 
     /// Whether the disk counts as slow because of an unlogged slot. The checkpoint after a snapshot
-    /// may take as long as it needs if nothing waits for it.
+    /// may take as long as it needs if nothing waits for it, and that of a learner as long as the
+    /// disk makes progress.
     pub fn has_overdue_unlogged_slots(&self) -> bool {
         let counts = |it: &IncrementalCheckpoint| {
             it.is_due_to_disk_lag || it.is_urgent && it.is_overdue(self.now.moment)
         };
-        self.has_small_unlogged_slots() || self.incremental_checkpoints.values().any(counts)
+        self.has_small_unlogged_slots()
+            || self.incremental_checkpoints.values().any(counts)
+            || self.are_learners_stalled()
     }
 
     /// Adds the records of a change that are behind the cursor to the slot's checkpoint, if any. A
@@ -193,34 +200,54 @@ impl WalBuffer {
         }
     }
 
-    /// Writes about `bytes_target` bytes of the checkpoint with the highest priority.
+    /// Writes about `bytes_target` bytes of the checkpoints with the highest priority.
     pub(super) fn write_incremental_checkpoint(
         &mut self,
         slots: &impl SlotSource,
         bytes_target: usize,
     ) {
-        let due = self.incremental_checkpoints.iter().filter(|(_, it)| self.may_write_chunk(it));
-        let first = due.min_by_key(|(_, it)| (!it.is_urgent, it.progress.is_none()));
-        let Some((&slot, _)) = first else { return };
-        let Some(state) = slots.state(slot) else { return self.reset_slot(slot) };
         let mut written = 0;
         while written < bytes_target
-            && self.incremental_checkpoints.get(&slot).is_some_and(|it| self.may_write_chunk(it))
+            && let Some(slot) = self.next_incremental_checkpoint()
         {
-            written += self.write_incremental_chunk(&state);
+            let Some(state) = slots.state(slot) else { return self.reset_slot(slot) };
+            let is_learner = self.is_queued_learner(slot);
+            let bytes = self.write_incremental_chunk(&state);
+            if is_learner {
+                self.track_learner_bytes(bytes);
+            }
+            written += bytes;
         }
     }
 
-    /// Whether the checkpoint owes a whole chunk, or is due while the disk has spare capacity.
-    fn may_write_chunk(&self, checkpoint: &IncrementalCheckpoint) -> bool {
-        checkpoint.must_write_chunk()
-            || self.has_spare_capacity() && checkpoint.next_chunk_at() <= self.now.moment
+    /// Of the checkpoints that may write a chunk now, the one with the highest priority.
+    fn next_incremental_checkpoint(&self) -> Option<Slot> {
+        let has_capacity = self.has_spare_capacity();
+        let due = self.unpaused_checkpoints().filter(|(_, it)| {
+            it.must_write_chunk() || has_capacity && it.next_chunk_at() <= self.now.moment
+        });
+        let first =
+            due.min_by_key(|(_, it)| (!it.is_urgent, it.progress.is_none(), it.unlogged_since));
+        first.map(|(slot, _)| *slot)
     }
 
-    /// Completes the checkpoints of received snapshots at once, for a node that is stopping.
+    /// The incremental checkpoints, except those of learners that wait for an fsync.
+    pub(super) fn unpaused_checkpoints(
+        &self,
+    ) -> impl Iterator<Item = (&Slot, &IncrementalCheckpoint)> {
+        let has_capacity = self.has_capacity_for_learners();
+        self.incremental_checkpoints.iter().filter(move |(slot, it)| {
+            has_capacity || it.must_write_chunk() || !self.is_queued_learner(**slot)
+        })
+    }
+
+    /// Completes the checkpoints of received snapshots at once, for a node that is stopping. It
+    /// does not wait for those of learners, whose leaders send them again.
     pub fn finish_snapshot_checkpoints(&mut self, slots: &impl SlotSource) {
-        while let Some((&slot, _)) =
-            self.incremental_checkpoints.iter().find(|(_, it)| !it.is_due_to_disk_lag)
+        while let Some((&slot, _)) = self
+            .incremental_checkpoints
+            .iter()
+            .find(|(slot, it)| !it.is_due_to_disk_lag && !self.is_queued_learner(**slot))
         {
             if let Some(state) = slots.state(slot) {
                 self.write_incremental_chunk(&state);
