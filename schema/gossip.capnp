@@ -131,6 +131,8 @@ struct Report {
   vetoesHome @59 :Bool;    # its settings or its ring forbid any node to claim
   heldSlots @60 :UInt16;   # slots of which it has a replica, as leader or follower
   heldKeys @61 :UInt64;
+  missingReplicas @62 :UInt32; # replicas of its led slots that it still has to copy to other nodes
+  missingKibibytes @63 :UInt32;
 }
 
 struct RelayedReport {

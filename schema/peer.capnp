@@ -116,7 +116,77 @@ struct ShardMessage {
     replace @24 :Replace;    # a step of a transaction (feature bit 57)
     replaced @25 :Replaced;  # the answer
     submitInSequence @26 :SubmitInSequence; # answered like the step `Submit` (feature bit 57)
+    cacheReport @27 :CacheReport; # a request, and its answer (feature bit 57)
+    lostSlots @28 :LostSlots;     # a request, and its answer (feature bit 57)
+    endResubscription @29 :UInt64; # the era of a recreated directory slot (feature bit 57)
+    resubscriptionEnded @30 :Bool; # the answer: whether the sender has got all messages
+    code @31 :CodeMessage;   # feature bit 57
   }
+}
+
+# About the copy of libraries and scripts on each node of a cache (docs/internals/cache-state.md).
+struct CodeMessage {
+  union {
+    fetch :group {           # what the sender has; answered with `copy`
+      era @0 :UInt64;
+      changedAt @1 :UInt64;
+      scriptsDigest @2 :UInt64;
+    }
+    copy :group {            # either part may be absent
+      libraries @3 :Libraries;
+      scripts @4 :Scripts;
+    }
+    script @5 :Data;         # a text to add, or the answer to `findScript`
+    findScript @6 :Data;     # a SHA-1 in hexadecimal
+    flushScripts @7 :UInt64; # the sender's time in Unix milliseconds
+  }
+
+  struct Libraries {
+    era @0 :UInt64;          # of slot 0
+    changedAt @1 :UInt64;    # the packed version of the slot at their last change
+    version @2 :UInt64;
+    records @3 :List(Data);
+  }
+
+  struct Scripts {
+    generation @0 :UInt64;   # rises with each SCRIPT FLUSH
+    texts @1 :List(Data);
+  }
+}
+
+# What a node of a cache knows about the list of active nodes (docs/internals/cache.md).
+struct CacheReport {
+  from @0 :Id;
+  number @1 :UInt64;         # of the sender's list
+  list @2 :ActiveList;       # that list, if the receiver may lack it
+  promised @3 :Ballot;       # the sender's state in the vote on the next list
+  acceptedIn @4 :Ballot;
+  accepted @5 :ActiveList;
+  suspects @6 :List(Id);     # the active nodes that the sender does not hear
+  resigns @7 :Bool;          # the sender does not want to be active
+  membersDigest @8 :UInt64;  # equal on nodes that know the same members
+  leaseMicros @9 :UInt32;    # the rest of a lease that the sender shares with the receiver
+
+  struct Ballot {
+    round @0 :UInt64;
+    proposer @1 :Id;
+  }
+
+  struct ActiveList {
+    number @0 :UInt64;
+    nodes @1 :List(ActiveNode);
+  }
+
+  struct ActiveNode {
+    id @0 :Id;
+    admittedIn @1 :UInt64;   # the number of the list that has added the node
+  }
+}
+
+# Slots that a node of a cache wants to recreate. The answer has those that the receiver lacks.
+struct LostSlots {
+  listNumber @0 :UInt64;
+  slots @1 :List(UInt16);
 }
 
 # Replaces an attempt's last calls in one slot (docs/internals/passes.md).
@@ -313,6 +383,8 @@ struct CommitStep {
     decide @5 :Void;
     cancel @6 :Void;
     install @7 :Void;
+    checkEra @8 :UInt64;   # only in a cache (feature bit 57)
+    deleteKeys @9 :Void;   # likewise
   }
 }
 

@@ -60,6 +60,9 @@ pub(crate) enum CommandLine {
         /// Serve only TLS, with a certificate from a throwaway authority
         #[arg(id = dev::TLS_FLAG, long)]
         tls: bool,
+        /// Run a cache: one replica of each key, and a crash costs only misses
+        #[arg(long, conflicts_with = "data_dir")]
+        cache: bool,
     },
     Call(piccolo_cli::call::CallArguments),
     /// Show the cluster's health (OK, DEGRADED or DOWN), and what to do first

@@ -10,6 +10,7 @@
 //! The guide's page `docs/reference/configuration.md` is checked against the table by a test.
 
 mod addresses;
+mod cache;
 mod container;
 pub mod error;
 pub mod file;

@@ -171,7 +171,8 @@ impl Startup {
         if let Some((directory, release)) = directory.as_mut().zip(given.compatible_with) {
             directory.keep_compatible_with(release)?;
         }
-        if let Some(DataDirectory { wal_loader, .. }) = &directory {
+        if let Some(directory @ DataDirectory { wal_loader, .. }) = &directory {
+            directory.check_cache_mode(given.is_cache())?;
             let is_created = wal_loader.roster().cluster.is_some();
             if is_created && redis_extras.as_ref().is_some_and(|it| !it.names_single_slot_databases)
             {
@@ -426,6 +427,7 @@ fn new_gossip(
         protocol: PROTOCOL,
         features: Release::supported_features(config.given.compatible_with)
             | exposure.features()
+            | if config.given.is_cache() { features::CACHE } else { 0 }
             | config.disk.as_ref().map_or(0, |_| features::DATA_DIRECTORY),
     };
     let seed = clock::random_u128() as u64;

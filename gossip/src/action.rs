@@ -7,6 +7,7 @@ use piccolo_schema::time::Moment;
 
 use crate::member::{Member, State};
 use crate::protocol::message::HeartbeatQuery;
+use crate::protocol::versions::describe_refusal;
 
 /// Work for the caller, to be done in the order returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -123,9 +124,8 @@ pub enum Fatal {
     /// An operator removed this node.
     #[error("this node was removed from its cluster: restart it to join as a new member")]
     Removed,
-    /// This node and the members have no protocol version in common.
-    #[error("the members support protocol versions {} to {}, this node {} to {}: upgrade one \
-             version at a time", theirs.0, theirs.1, ours.0, ours.1)]
+    /// This node and the members have no protocol version in common. A cache has its own versions.
+    #[error("{}", describe_refusal(*theirs, *ours))]
     Version {
         /// Oldest and newest version that all members support.
         theirs: (u16, u16),

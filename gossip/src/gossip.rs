@@ -51,6 +51,7 @@ use crate::protocol::clock::ClockReading;
 use crate::protocol::message::{Body, Message};
 use crate::protocol::node_report::NodeReport;
 use crate::protocol::reject::Reject;
+use crate::protocol::versions;
 use crate::protocol::wire::encode_fitting;
 use crate::retransmit_queue::RetransmitQueue;
 use crate::stats::Stats;
@@ -605,7 +606,7 @@ fn initial_update(me: Me, now: Moment) -> Member {
         shards: me.shards,
         copies: me.copies,
         returns: false,
-        protocol: me.protocol,
+        protocol: versions::advertised(me.protocol, me.features),
         features: me.features,
         accusers: Vec::new(),
         since: now,

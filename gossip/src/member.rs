@@ -105,6 +105,12 @@ impl Member {
         self.features & features::LOCATOR != 0
     }
 
+    /// Whether it was started with `--cache`.
+    #[doc(hidden)]
+    pub const fn is_cache(&self) -> bool {
+        features::has(self.features, features::CACHE)
+    }
+
     pub(crate) const fn can_decrypt(&self) -> bool {
         self.features & features::ENCRYPTED_GOSSIP != 0
     }

@@ -10,5 +10,6 @@ pub(crate) mod message;
 pub(crate) mod node_report;
 pub(crate) mod reject;
 pub(crate) mod report;
+pub(crate) mod versions;
 pub(crate) mod wire;
 pub(crate) mod worker;

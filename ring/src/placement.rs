@@ -310,6 +310,15 @@ impl<'a> Member<'a> {
     }
 }
 
+/// The most slots that [`Placement::new`] gives each candidate, whatever their names. It is far
+/// cheaper than a placement. No candidate may have weight zero.
+#[doc(hidden)]
+pub fn slot_caps(candidates: &[Candidate], replicas: usize) -> Vec<u64> {
+    let workers = Workers::new();
+    let members: Vec<_> = candidates.iter().map(|it| Member::of(it, &workers)).collect();
+    assignment::replica_caps(&members, replicas.min(members.len()))
+}
+
 /// Hashes the inputs of a placement: the algorithm, the replication factor and the candidates.
 fn digest(candidates: &[Candidate], replicas: usize, workers: &Workers) -> u64 {
     let begun = StableHash::new()

@@ -185,6 +185,10 @@ pub const MODULE_TYPES: u64 = RELEASE_0_5;
 #[doc(hidden)]
 pub const RELEASE_0_6: u64 = 1 << 57;
 
+/// The node was started with `--cache`. Either all members of a cluster have this bit, or none.
+#[doc(hidden)]
+pub const CACHE: u64 = 1 << 58;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS

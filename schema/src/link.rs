@@ -8,8 +8,8 @@
 pub mod clock;
 mod merge;
 mod packed;
-mod read;
-mod write;
+pub(crate) mod read;
+pub(crate) mod write;
 
 pub use read::{Malformed, read, read_with_additions};
 pub use write::{

@@ -4,6 +4,10 @@
 #[doc(hidden)]
 pub mod batch_step;
 mod blocked_clients;
+#[doc(hidden)]
+pub mod cache;
+#[doc(hidden)]
+pub mod code;
 mod commit_step;
 mod permits;
 #[doc(hidden)]
@@ -17,9 +21,11 @@ use capnp::serialize::{self, BufferSegments};
 
 use crate::database::Database;
 use crate::features::{PARALLEL_COMMIT, RELEASE_0_5, RELEASE_0_6};
-use crate::ids::Slot;
+use crate::ids::{Era, Slot};
 use crate::peer_capnp::shard_message as wire;
 pub use blocked_clients::BlockedClients;
+use cache::{CacheReport, LostSlots};
+use code::CodeMessage;
 pub use commit_step::{AttemptBytes, CommitStep};
 pub use permits::{Permit, PermitGrant, PermitRequest};
 use shard_sweep::{ShardSweep, SweptSlots};
@@ -94,6 +100,21 @@ pub enum ShardMessage {
     /// The answer to `Sweep`.
     #[doc(hidden)]
     Swept(SweptSlots),
+    /// The sender has added its subscriptions to a directory slot that was recreated in this era.
+    #[doc(hidden)]
+    EndResubscription(Era),
+    /// The answer to `EndResubscription`: false if lookups may have omitted the sender meanwhile.
+    #[doc(hidden)]
+    ResubscriptionEnded(bool),
+    /// About a cache node's copy of the libraries and scripts.
+    #[doc(hidden)]
+    Code(CodeMessage),
+    /// The state of a cache's node. The answer is the state of the receiver.
+    #[doc(hidden)]
+    CacheReport(Box<CacheReport>),
+    /// Asks which of these slots of a cache the receiver lacks, and answers that.
+    #[doc(hidden)]
+    LostSlots(LostSlots),
 }
 
 impl ShardMessage {
@@ -118,10 +139,17 @@ impl ShardMessage {
             | Self::PermitGrant(_)
             | Self::RenewLocks(_)
             | Self::LocksRenewed => RELEASE_0_5,
+            Self::CommitStep(_, CommitStep::CheckEra(_) | CommitStep::DeleteKeys)
+            | Self::EndResubscription(_)
+            | Self::ResubscriptionEnded(_)
+            | Self::Code(_)
+            | Self::CancelRequest(_)
+            | Self::WatchedKeys(_)
+            | Self::Sweep(_)
+            | Self::Swept(_)
+            | Self::CacheReport(_)
+            | Self::LostSlots(_) => RELEASE_0_6,
             Self::CommitStep(..) => PARALLEL_COMMIT,
-            Self::CancelRequest(_) | Self::WatchedKeys(_) | Self::Sweep(_) | Self::Swept(_) => {
-                RELEASE_0_6
-            }
         }
     }
 
@@ -148,6 +176,11 @@ impl ShardMessage {
             | Self::WatchedKeys(_)
             | Self::Sweep(_)
             | Self::Swept(_)
+            | Self::CacheReport(_)
+            | Self::LostSlots(_)
+            | Self::EndResubscription(_)
+            | Self::ResubscriptionEnded(_)
+            | Self::Code(_)
             | Self::LocksRenewed => false,
             Self::Transfer(transfer) => matches!(transfer, Transfer::Write { .. }),
             Self::CommitStep(_, step) => matches!(step, CommitStep::Stage { .. }),
@@ -181,7 +214,12 @@ impl ShardMessage {
             Self::RenewRequest(id) => root.set_renew_request(*id),
             Self::RequestRenewed(is_renewed) => root.set_request_renewed(*is_renewed),
             Self::CancelRequest(id) => root.set_cancel_request(*id),
+            Self::EndResubscription(era) => root.set_end_resubscription(era.0),
+            Self::ResubscriptionEnded(was_listed) => root.set_resubscription_ended(*was_listed),
+            Self::Code(message) => message.write(root.init_code()),
             Self::Sweep(sweep) => sweep.write(root.init_sweep()),
+            Self::CacheReport(report) => report.write(root.init_cache_report()),
+            Self::LostSlots(lost) => lost.write(root.init_lost_slots()),
             Self::Swept(swept) => swept.write(root.init_swept()),
             Self::WatchedKeys(keys) => keys.write(root.init_watched_keys()),
             Self::KillScripts { functions } => root.set_kill_scripts(*functions),
@@ -223,7 +261,12 @@ impl ShardMessage {
             wire::RenewRequest(id) => Self::RenewRequest(id),
             wire::RequestRenewed(is_renewed) => Self::RequestRenewed(is_renewed),
             wire::CancelRequest(id) => Self::CancelRequest(id),
+            wire::EndResubscription(era) => Self::EndResubscription(Era(era)),
+            wire::ResubscriptionEnded(was_listed) => Self::ResubscriptionEnded(was_listed),
+            wire::Code(it) => Self::Code(CodeMessage::read(it.ok()?)?),
             wire::Sweep(it) => Self::Sweep(ShardSweep::read(it.ok()?)?),
+            wire::CacheReport(it) => Self::CacheReport(CacheReport::read(it.ok()?)?.into()),
+            wire::LostSlots(it) => Self::LostSlots(LostSlots::read(it.ok()?)?),
             wire::Swept(it) => Self::Swept(SweptSlots::read(it.ok()?)?),
             wire::WatchedKeys(it) => Self::WatchedKeys(WatchedKeys::read(it.ok()?)?),
             wire::KillScripts(functions) => Self::KillScripts { functions },
@@ -270,13 +313,29 @@ fn borrow_from<'a>(body: &'a [u8], part: &[u8]) -> Option<&'a [u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{Era, Term, Version};
+    use crate::ids::{NodeId, Term, Version};
     use crate::time::Moment;
 
     #[test]
     fn each_message_decodes_to_what_was_encoded_and_only_as_a_whole() {
         let permit = Permit::new(Slot::new(7).unwrap(), Version { term: Term(3), seq: 4 }, 5);
+        let list =
+            std::sync::Arc::new(cache::ActiveList { number: 3, nodes: [(NodeId(1), 2)].into() });
+        let ballot = |round| cache::Ballot { round, proposer: NodeId(u128::MAX) };
         for message in [
+            ShardMessage::CacheReport(Box::default()),
+            ShardMessage::CacheReport(Box::new(CacheReport {
+                from: NodeId(1),
+                number: 3,
+                list: Some(list.clone()),
+                promised: ballot(5),
+                accepted: Some((ballot(4), list)),
+                suspects: vec![NodeId(6)],
+                resigns: true,
+                members_digest: 7,
+                shared_lease: std::time::Duration::from_micros(8),
+            })),
+            ShardMessage::LostSlots(LostSlots { list_number: 3, slots: vec![permit.slot] }),
             ShardMessage::PermitRequest(PermitRequest {
                 epoch: 1,
                 renewal: Some(Moment(2)),

@@ -68,6 +68,7 @@ impl Instance {
         reply.service = self.node.service_status();
         reply.slow_nodes = self.node.slow_nodes();
         reply.wrong_clocks = self.node.wrong_clocks();
+        reply.cache = self.node.cache_status();
         reply
     }
 

@@ -1,4 +1,6 @@
-//! What would happen if members left the cluster or failed.
+//! What would happen if members joined the cluster, left it or failed.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -54,5 +56,19 @@ pub struct Loss {
     /// Whether the remaining nodes could recreate all lost replicas.
     pub repairs: bool,
     /// The same in words, with the node, worker or zone whose loss is worst.
+    pub text: String,
+}
+
+/// The fewest further nodes that would let the cluster hold noticeably more data.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Growth {
+    /// Their number; 0 if more nodes do not help.
+    pub nodes: usize,
+    /// How many of them belong in each zone; empty without zones.
+    pub zones: BTreeMap<String, usize>,
+    /// An estimate of how much more data would fit.
+    pub gain_percent: u32,
+    /// The same in words, and why other joins would not help.
     pub text: String,
 }

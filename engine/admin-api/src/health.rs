@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 
+use crate::cache::CacheStatus;
 use crate::clock::WrongClock;
 use crate::differences::Difference;
-use crate::forecast::Survival;
+use crate::forecast::{Growth, Survival};
 use crate::leaders::{Handover, Home};
 use crate::locator::{LocatorStatus, SharedSlot};
 use crate::refusal::RefusedNode;
@@ -28,6 +29,28 @@ pub struct MovesReply {
     pub total: MovesHealth,
     /// The progress of each node that has slots to migrate, or has migrated some, by name.
     pub nodes: BTreeMap<String, MovesHealth>,
+}
+
+/// A [`MovesReply`] and the fields that were added to its JSON later.
+#[doc(hidden)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ExtendedMovesReply {
+    /// The fields that every release has.
+    #[serde(flatten)]
+    pub moves: MovesReply,
+    /// Releases up to 0.5.0 do not report their part of it.
+    #[serde(default)]
+    pub missing: MissingReplicas,
+}
+
+/// The replicas that are still to be copied to available nodes.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingReplicas {
+    /// Their number.
+    pub replicas: u64,
+    /// Their size.
+    pub bytes: u64,
 }
 
 /// The reply of `GET /v1/cluster`.
@@ -136,6 +159,14 @@ pub struct ExtendedClusterReply {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub held: BTreeMap<String, HeldReplicas>,
+    /// The nodes to add for more capacity. It does not affect the grade.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub growth: Option<Growth>,
+    /// Present if the cluster runs with `--cache`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<CacheStatus>,
 }
 
 /// The replicas on one node, whether it leads or follows.
@@ -169,6 +200,8 @@ impl ExtendedClusterReply {
             survival: None,
             hints: Vec::new(),
             held: BTreeMap::new(),
+            growth: None,
+            cache: None,
         }
     }
 

@@ -18,6 +18,8 @@
 #![forbid(unsafe_code)]
 
 pub mod activity;
+#[doc(hidden)]
+pub mod cache;
 pub mod clock;
 mod deprecated;
 pub mod differences;

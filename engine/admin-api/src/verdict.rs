@@ -1,5 +1,7 @@
 //! Grades a cluster as OK, DEGRADED or DOWN, with advice. `status`, the page and metrics share it.
 
+mod cache;
+
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -8,6 +10,7 @@ use piccolo_text::plural::{abridged, count_phrase, join_names, names_phrase};
 use piccolo_text::shell::quoted;
 use serde::Serialize;
 
+use crate::cache::CacheStatus;
 use crate::clock::WrongClock;
 use crate::health::{ClusterReply, ExtendedClusterReply};
 use crate::service::{ServiceStatus, Unavailable};
@@ -25,6 +28,11 @@ const LINKS_PER_FINDING_MAX: usize = 8;
 
 /// Maximum number of findings of one kind, and of commands in one finding.
 const REPETITIONS_MAX: usize = 3;
+
+/// What a user of Redis would not expect of two replicas: one of them is no majority.
+#[doc(hidden)]
+pub const TWO_REPLICAS_WARNING: &str = "two replicas have no failover: after a crash, slots fail \
+    until that node returns or is removed; use 3 replicas, or --cache for a cache";
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -65,13 +73,15 @@ pub struct Verdict {
 impl ExtendedClusterReply {
     /// Grades the cluster by everything that the node has observed.
     pub fn verdict(&self, members: &[MemberStatus]) -> Verdict {
-        Verdict::given_service(&self.cluster, members, &self.shortage, &self.service)
+        let cache = self.cache.as_ref().filter(|_| self.cluster.cluster.is_some());
+        Verdict::given_service(&self.cluster, members, &self.shortage, &self.service, cache)
             .with_service(&self.service)
             .with_refused_nodes(&self.refused_nodes)
             .with_differences(&self.differences, &self.cluster.nodes)
             .with_slow_nodes(&self.slow_disks)
             .with_slow_nodes(&self.slow_nodes)
             .with_wrong_clocks(&self.wrong_clocks)
+            .with_replica_warning(self.cluster.copies)
     }
 }
 
@@ -87,7 +97,7 @@ impl Verdict {
         members: &[MemberStatus],
         shortage: &Shortage,
     ) -> Self {
-        Self::given_service(cluster, members, shortage, &ServiceStatus::default())
+        Self::given_service(cluster, members, shortage, &ServiceStatus::default(), None)
     }
 
     fn given_service(
@@ -95,10 +105,13 @@ impl Verdict {
         members: &[MemberStatus],
         shortage: &Shortage,
         service: &ServiceStatus,
+        cache: Option<&CacheStatus>,
     ) -> Self {
         let (past_grace, members): &(Vec<_>, Vec<_>) =
             &members.iter().map(|of| with_effective_state(cluster, of)).partition(|of| of.lapsed);
-        let outage_finding = outage_finding(cluster, members, service);
+        let outage_finding = cache
+            .and_then(|cache| cache::outage_finding(cache, cluster, members, service))
+            .or_else(|| outage_finding(cluster, members, service));
         // In an outage no node is ready, so readiness is worth showing only during WAL replay.
         let is_readiness_implied =
             outage_finding.is_some() && !cluster.nodes.iter().any(|node| node.loading);
@@ -115,7 +128,10 @@ impl Verdict {
             "have a stalled shard",
         ));
         findings.extend(mixed_persistence_finding(cluster));
-        findings.extend(absent_member_findings(cluster, members));
+        findings.extend(match cache {
+            Some(cache) => cache::findings(cache, cluster, members, service),
+            None => absent_member_findings(cluster, members),
+        });
         findings.extend(first_few(
             cluster.nodes.iter().filter_map(memory_finding),
             "are low on memory",
@@ -156,6 +172,14 @@ impl Verdict {
             self.findings.push(grade.finding(node.to_string()));
         }
         Self::from_findings(self.findings)
+    }
+
+    /// Puts the warning of two replicas first, unless there is a fault to attend to.
+    fn with_replica_warning(mut self, replicas: u32) -> Self {
+        if replicas == 2 && self.state == Grade::Ok {
+            self.findings.insert(0, Grade::Ok.finding(TWO_REPLICAS_WARNING));
+        }
+        self
     }
 
     pub(crate) fn from_findings(mut findings: Vec<Finding>) -> Self {
@@ -515,7 +539,7 @@ fn memory_finding(node: &NodeHealth) -> Option<Finding> {
     (percent >= PLACEMENT_PERCENT_MAX && !node.evicts).then(|| {
         Grade::Degraded.finding(format!(
             "{name} uses {percent} % of its --max-memory, and refuses writes at 100: raise it, \
-             delete keys, or set --evict"
+             add nodes (see \"capacity\"), delete keys, or set --evict"
         ))
     })
 }

@@ -8,6 +8,7 @@ use piccolo_admin_api::settings::{
     ChangeStatus, Row, SettingStatus, SettingsReply, config_row, row,
 };
 use piccolo_admin_api::status::{NodeHealth, Status};
+use piccolo_admin_api::verdict::TWO_REPLICAS_WARNING;
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::exit::print_stderr;
 use piccolo_program::text::escaped;
@@ -129,6 +130,12 @@ pub fn run(flags: &ConfigFlags, out: &mut dyn Write) -> Result<(), ConfigError> 
         && let Some(warning) = memory_warning(setting, &status.name, &status.nodes)
     {
         print_stderr(&format!("warning: {}\n", escaped(&warning)));
+    }
+    if let (Action::Set | Action::Unset, [setting]) = (action, settings.as_slice())
+        && setting.name == "replicas"
+        && setting.value == "2"
+    {
+        print_stderr(&format!("warning: {TWO_REPLICAS_WARNING}\n"));
     }
     Ok(output.write(out, &settings, |out| draw(&settings, out))?)
 }

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use piccolo_admin_api::health::MovesReply;
+use piccolo_admin_api::health::{ExtendedMovesReply, MovesReply};
 use piccolo_admin_api::status::MovesHealth;
 use piccolo_text::plural::count_phrase;
 
@@ -53,23 +53,28 @@ pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
     }
     let seconds = PAUSE_RESUME_TIMEOUT_SECONDS;
     let deadline = Deadline::after(Duration::from_secs(seconds));
-    let moves = loop {
-        match http::fetch::<MovesReply>(admin, "/v1/cluster/moves")? {
-            moves if paused.is_none_or(|paused| paused == moves.paused) => break moves,
+    let reply = loop {
+        match http::fetch::<ExtendedMovesReply>(admin, "/v1/cluster/moves")? {
+            reply if paused.is_none_or(|paused| paused == reply.moves.paused) => break reply,
             _ => deadline.pause_or(POLL_INTERVAL, CliError::NotPaused { seconds })?,
         }
     };
-    output.write(out, &moves, |out| {
+    output.write(out, &reply, |out| {
         if matches!(flags.change, Some(MovesChange::Resume)) {
             writeln!(out, "rebalancing is resumed")?;
         }
-        print_rebalancing_table(&moves, out)
+        print_rebalancing_table(&reply, out)
     })
 }
 
-/// Prints the overall progress in one line, then a row for each node that sends slots.
-fn print_rebalancing_table(moves: &MovesReply, out: &mut dyn Write) -> std::io::Result<()> {
+/// Prints the overall progress, then a row for each node that sends slots.
+fn print_rebalancing_table(reply: &ExtendedMovesReply, out: &mut dyn Write) -> std::io::Result<()> {
+    let ExtendedMovesReply { moves, missing } = reply;
     writeln!(out, "{}", describe_progress(moves))?;
+    if missing.replicas > 0 {
+        let replicas = count_phrase(missing.replicas as usize, "replica", "replicas");
+        writeln!(out, "still to copy: {replicas}, {}", bytes(missing.bytes))?;
+    }
     if moves.nodes.is_empty() {
         return Ok(());
     }

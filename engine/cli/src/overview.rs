@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use piccolo_admin_api::forecast::Survival;
+use piccolo_admin_api::cache::CacheStatus;
+use piccolo_admin_api::forecast::{Growth, Survival};
 use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply, HeldReplicas};
 use piccolo_admin_api::leaders::{Handover, Home};
 use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
@@ -32,6 +33,10 @@ pub(super) struct ClusterOverview {
     pub(super) locator: Option<LocatorStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) survival: Option<Survival>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) growth: Option<Growth>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) cache: Option<CacheStatus>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) hints: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -65,6 +70,8 @@ impl ClusterOverview {
             security_warnings: reply.security_warnings,
             locator: reply.locator,
             survival: reply.survival,
+            growth: reply.growth,
+            cache: reply.cache,
             hints: reply.hints,
             handovers: reply.handovers,
             home: reply.home,
@@ -89,6 +96,9 @@ impl ClusterOverview {
             self.verdict.findings.iter().map(|finding| self.with_connection_flags(&finding.text));
         let (word, color, first) = match self.verdict.state {
             Grade::Ok if texts.len() == 0 => ("OK", 32, Some("all is well".to_owned())),
+            Grade::Ok if self.cluster.copies == 2 => {
+                ("OK", 33, texts.next().map(|it| format!("every key is served, but {it}")))
+            }
             Grade::Ok => ("OK", 32, Some("every key is served".to_owned())),
             Grade::Degraded => ("DEGRADED", 33, texts.next()),
             Grade::Down => ("DOWN", 31, texts.next()),

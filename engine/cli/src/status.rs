@@ -15,6 +15,7 @@ use piccolo_admin_api::verdict::Grade;
 use piccolo_program::text::escaped;
 use piccolo_program::value::whole;
 use piccolo_schema::ids::Slot;
+use piccolo_text::plural::count_phrase;
 use serde::de::IgnoredAny;
 
 use super::deadline::{Deadline, pause};
@@ -158,7 +159,10 @@ fn draw(
     if let more @ 1.. = handovers.count() {
         writeln!(out, "         and {more} more, which --all lists")?;
     }
-    if cluster.cluster.is_some() {
+    if let Some(cache) = &overview.cache {
+        let nodes = count_phrase(cache.active_nodes, "active node", "active nodes");
+        writeln!(out, "cache    {nodes}, with one replica of each key")?;
+    } else if cluster.cluster.is_some() {
         writeln!(out, "replicas {} configured", cluster.copies)?;
     }
     if let Some(survival) = &overview.survival {
@@ -169,6 +173,9 @@ fn draw(
         if let Some(zone) = &survival.zone {
             writeln!(out, "         a zone's loss: {}", escaped(&zone.text))?;
         }
+    }
+    if let Some(growth) = &overview.growth {
+        writeln!(out, "capacity {}", escaped(&growth.text))?;
     }
     if let Some(locator) = &overview.locator {
         let (groups, databases) = (list(&locator.key_groups), list(&locator.single_slot_databases));

@@ -97,16 +97,17 @@ pub fn node_report(
     let sum = |of: fn(&SharedCounters) -> &Gauge| {
         shared.iter().map(|shared| of(shared).get()).sum::<u64>()
     };
-    let left = PendingMigrations {
-        moving: sum(|shared| &shared.slots_moving),
-        waiting: sum(|shared| &shared.slots_waiting),
-        elsewhere,
-    };
+    let (moving, queued) = (sum(|it| &it.slots_moving), sum(|it| &it.slots_waiting));
+    let work = shards.migrations();
+    // Blocked slots alone are no rebalancing: they may wait for an operator.
+    let waiting =
+        if moving + queued == 0 { 0 } else { queued.max(work.slots.saturating_sub(moving)) };
+    let left = PendingMigrations { moving, waiting, elsewhere };
     let moved = MigrationTotals {
         slots: sum(|shared| &shared.slots_moved),
         bytes: sum(|shared| &shared.snapshot_bytes),
     };
-    let (moved, time_left) = progress.update(now, left, moved);
+    let (moved, time_left) = progress.update_with_sizes(now, left, moved, work);
     let mut databases = [(0, 0); _];
     for (reported, database) in databases.iter_mut().zip(Database::whole()) {
         let size = SharedCounters::size_led(shared, database);
@@ -141,6 +142,8 @@ pub fn node_report(
     report.is_out_of_memory = shards.iter().any(|it| it.is_out_of_memory);
     report.held_slots = shards.sum(|it| it.replicas) as u16;
     report.held_keys = shards.sum(|it| it.held_keys);
+    report.missing_replicas = work.replicas as u32;
+    report.missing_kibibytes = work.bytes.div_ceil(1024).try_into().unwrap_or(u32::MAX);
     report.shared_slot = shared_slot_size(shared);
     report.refused_slots = shards.sum(|it| it.refused_slots) as u16;
     report.refused_bytes = shards.sum(|it| it.refused_bytes);

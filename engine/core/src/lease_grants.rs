@@ -104,6 +104,12 @@ impl PeerLease {
         self.held_from_peer.get().1 > now.0 / 1000
     }
 
+    /// Whether a peer that is not passive has answered none of the last `span`'s heartbeats. In a
+    /// large cluster, that takes a second longer.
+    pub(crate) fn is_unanswered_for(&self, span: Duration, now: Moment) -> bool {
+        self.expected_from() <= now && !self.is_held(now + LEASE.saturating_sub(span))
+    }
+
     /// Until when this node may rely on what the peer acknowledged under `epoch`. `Moment(0)` if
     /// `epoch` is 0 or not that of the peer's current grant.
     pub fn valid_until(&self, epoch: u64) -> Moment {

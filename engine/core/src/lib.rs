@@ -5,6 +5,7 @@
 //! * [`interface`]: what the node and its shards tell each other, and what they share.
 //! * `leadership`: which of a slot's replicas should lead.
 //! * [`lease_grants`]: the heartbeats between nodes, on which leader leases depend.
+//! * `cache`: with `--cache`, the nodes that may hold slots, and their leases.
 //! * [`cluster_time`]: the time that shards use in place of a wrong system clock.
 //! * [`users`]: the ACL users, which all nodes replicate.
 //! * [`stats`]: the counters that shards publish.
@@ -15,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admin_status;
+mod cache;
 pub mod cluster_time;
 mod deprecated;
 pub mod interface;

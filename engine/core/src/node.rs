@@ -3,6 +3,7 @@
 //!
 //! Sans-IO like the shard: the reactor drives it in production, the simulator in tests.
 
+mod cache;
 mod clock;
 mod departure;
 mod diagnostics;
@@ -206,6 +207,7 @@ impl Node {
                 is_standalone: false,
                 is_leaving: false,
                 has_left: false,
+                cache: None,
             },
             outputs,
             polling: tick::Polling::default(),
@@ -510,6 +512,9 @@ impl Node {
         self.shared_locator.get_or_init(|| self.state.gossip.locator().clone());
         self.clock.choose_time(&self.state, &mut self.outputs, now);
         self.outputs.push(NodeAction::Say(format!("{how} {cluster:?}")));
+        if let Some(cache) = self.state.cache.as_ref().filter(|_| created) {
+            cache.shared.with_replica(|replica| replica.create_list(now));
+        }
         let is_bootstrap =
             created && self.state.gossip.expect() > 1 && self.state.gossip.me().copies > 1;
         self.awaits_bootstrap_nodes = is_bootstrap && self.state.gossip.expect() >= 3;

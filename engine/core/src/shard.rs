@@ -302,6 +302,9 @@ impl Shard {
     pub fn set_now(&mut self, now: Now) {
         debug_assert!(now.moment >= self.env.context.now.moment);
         self.env.context.now = now;
+        if self.env.context.is_cache() {
+            self.slots.refresh_cache(&mut self.env);
+        }
     }
 
     /// Stores the process's id, memory and CPU time for INFO, and adjusts a derived memory limit.
@@ -389,6 +392,8 @@ impl Shard {
                 if create {
                     slots.create_all_slots(env);
                 }
+                slots.refresh_cache(env);
+                features::cache::start(&env.context, &mut clients.connections.task_queue);
             }
             Control::Found(cluster) => {
                 self.control(Control::Enter { cluster, create: true });

@@ -36,7 +36,15 @@ paths! {
     /// The paths that `sim slots` must reach.
     FORWARDING:
         DeferredCommand, HeldRequest, Redirect, RedirectByFence, ReadAtFollower, CanceledWrite,
-        LateWrite;
+        LateWrite, FullSnapshotWindow;
+    /// The paths that `sim capacity` must reach.
+    CAPACITY: QueuedLearnerCheckpoint;
+    /// The paths that `sim cache` must reach.
+    CACHE:
+        CacheReset, CacheDiscard, CacheRecreation, CacheLostLeader, CacheFastFailure,
+        CacheCanceledWrite;
+    /// The paths that only one of hundreds of its seeds reaches. Unit tests cover them.
+    CACHE_RACES: CacheLostVoter, CacheSlotFound;
     /// The paths that `sim messaging` must reach.
     BLOCKING:
         PopByPriority, PopBehindClaim, RoundOfPops, RoundWithHold, RoundUndoesPop, RoundGivesUp,

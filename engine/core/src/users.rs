@@ -25,6 +25,7 @@ use piccolo_command::acl::audit::Audit;
 use piccolo_command::acl::{DEFAULT_USER, Passwords, Sha256, User};
 use piccolo_schema::time::Moment;
 
+use crate::cache::SharedCache;
 pub use crate::register::Vote;
 pub use crate::register::table::DecodeError;
 use crate::register::{Replica, Table};
@@ -45,6 +46,8 @@ pub struct SharedUsers {
     pub audit: Arc<Audit>,
     /// The cluster's stored settings, which share only the file thread with the users.
     pub settings: SharedSettings,
+    /// Set with `--cache`. It is here because every driver passes the users to its node.
+    pub(crate) cache: OnceLock<Arc<SharedCache>>,
     /// False while the cluster has no users, so that shards have nothing to check.
     is_active: AtomicBool,
     /// Counts the changes of the table and of `has_members`.
@@ -69,6 +72,7 @@ impl Default for SharedUsers {
             replica: Replica::new(Outputs { audit: audit.clone(), ..Outputs::default() }).into(),
             audit,
             settings: SharedSettings::default(),
+            cache: OnceLock::new(),
             is_active: false.into(),
             generation: 0.into(),
             confirmed_until: Moment::NEVER.0.into(),

@@ -1,8 +1,9 @@
-//! Forecasts the cluster without some of its members, as a pure function of one node's status.
+//! Forecasts the cluster with more or fewer members, as a pure function of one node's status.
 //!
 //! Nodes report their memory and the sizes of single-slot databases. The forecast assumes that all
 //! other data is spread evenly over the slots.
 
+mod growth;
 mod leave;
 mod survival;
 
@@ -25,6 +26,7 @@ pub(super) struct Forecast<'a> {
     ranges: Vec<Range>,
     sizes: SlotSizes,
     are_workers_vetoed: bool,
+    is_cache: bool,
     /// Whether replicas are elsewhere than in the target placement.
     has_misplaced_replicas: bool,
 }
@@ -95,7 +97,8 @@ impl<'a> Forecast<'a> {
         let has_misplaced_replicas = !diagnostics.shortage.nodes.is_empty()
             || nodes.iter().any(|it| it.health.moves.slots_left > 0);
         let are_workers_vetoed = diagnostics.are_workers_vetoed;
-        Self { status, nodes, ranges, sizes, are_workers_vetoed, has_misplaced_replicas }
+        let is_cache = diagnostics.cache.is_some();
+        Self { status, nodes, ranges, sizes, are_workers_vetoed, is_cache, has_misplaced_replicas }
     }
 
     fn replicas(&self) -> usize {

@@ -2,7 +2,7 @@
 
 use hyper::body::Body;
 use hyper::{Method, Request, StatusCode};
-use piccolo_admin_api::health::{ExtendedClusterReply, MovesReply};
+use piccolo_admin_api::health::{ExtendedClusterReply, ExtendedMovesReply, MovesReply};
 use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::service::SERVING_PROBE_PATH;
 use piccolo_admin_api::status::{MemberState, Status};
@@ -134,9 +134,9 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),
         "/metrics" => metrics.reply(),
         "/v1/cluster" => {
-            let survival = Forecast::of(status, &diagnostics).survival();
+            let forecast = Forecast::of(status, &diagnostics);
             let mut reply = diagnostics.into_cluster_reply(status);
-            reply.survival = survival;
+            (reply.survival, reply.growth) = (forecast.survival(), forecast.growth());
             reply.hints.extend(metrics.hints());
             json(ok, &reply)
         }
@@ -150,7 +150,10 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         }
         "/v1/cluster/forecast" => leave::forecast(query, status, &diagnostics),
         "/v1/cluster/members" => json(ok, &status.members),
-        "/v1/cluster/moves" => json(ok, &MovesReply::of(status)),
+        "/v1/cluster/moves" => {
+            let moves = MovesReply::of(status);
+            json(ok, &ExtendedMovesReply { moves, missing: diagnostics.missing })
+        }
         "/v1/cluster/recovery" => json(ok, &view.recovery_preview()),
         "/v1/cluster/prometheus-sd" => {
             let uses_tls = request.extensions().get::<OverTls>().is_some();

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
+use piccolo_admin_api::cache::CacheStatus;
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::Difference;
-use piccolo_admin_api::health::{ExtendedClusterReply, HeldReplicas};
+use piccolo_admin_api::health::{ExtendedClusterReply, HeldReplicas, MissingReplicas};
 use piccolo_admin_api::leaders::Home;
 use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
 use piccolo_admin_api::recovery::RecoveryReply;
@@ -17,6 +18,7 @@ use piccolo_admin_api::shortage::Shortage;
 use piccolo_admin_api::slow_node::{SlowCause, SlowNode};
 use piccolo_admin_api::status::Status;
 use piccolo_core::node::Handovers;
+use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 use tokio::sync::Notify;
 
@@ -72,10 +74,12 @@ pub(crate) struct Diagnostics {
     pub(crate) local_reads_obstacle: Option<String>,
     pub(crate) home: Option<Home>,
     pub(crate) held: BTreeMap<String, HeldReplicas>,
+    pub(crate) missing: MissingReplicas,
     /// `None` while the node is in no cluster.
     pub(crate) locator: Option<Locator>,
     pub(crate) service: ServiceStatus,
     pub(crate) shared_slot: Option<SharedSlot>,
+    pub(crate) cache: Option<CacheStatus>,
 }
 
 impl Diagnostics {
@@ -93,6 +97,7 @@ impl Diagnostics {
         reply.hints.extend(self.local_reads_obstacle);
         (reply.home, reply.held) = (self.home, self.held);
         reply.refused_nodes = self.refused_nodes;
+        reply.cache = self.cache;
         reply
     }
 }
@@ -174,6 +179,13 @@ impl View {
             (preview.slots_without_majority, preview.slots_without_copy) = (0, 0);
             preview.nodes.clear();
         }
+        // The minority of a cache serves nothing, and discards its own keys too.
+        let cache = published.diagnostics.cache.as_ref();
+        if cache.is_some_and(|it| !it.has_lease && !it.awaited.is_empty()) {
+            (preview.slots_served, preview.slots_without_majority) = (0, 0);
+            preview.slots_without_copy = Slot::COUNT.into();
+            preview.nodes.clear();
+        }
         preview
     }
 
@@ -233,6 +245,23 @@ mod tests {
         let reply = diagnostics.into_cluster_reply(&status());
         assert_eq!(reply.slow_nodes, []);
         assert!(reply.verdict(&[]).findings.iter().any(|it| it.text == slow.to_string()));
+    }
+
+    #[test]
+    fn recovering_the_minority_of_a_cache_costs_all_slots() {
+        let mut status = crate::admin::forecast::tests::cluster("---", 0);
+        status.nodes[0].slots_led = 1;
+        let view = View::new(status);
+        for has_lease in [true, false] {
+            let cache = Some(CacheStatus {
+                has_lease,
+                awaited: vec!["n1".into()],
+                ..CacheStatus::default()
+            });
+            view.publish_diagnostics(Diagnostics { cache, ..Diagnostics::default() });
+            let lost = view.recovery_preview().slots_without_copy;
+            assert_eq!(lost == u32::from(Slot::COUNT), !has_lease);
+        }
     }
 
     #[test]

@@ -126,6 +126,11 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Sets whether the nodes get `--cache`.
+    pub(super) fn set_cache(&mut self, is_cache: bool) {
+        self.planner.is_cache = is_cache;
+    }
+
     /// Starts the nodes and supervises them until a signal arrives or no node is left. Nodes may
     /// still run when this returns.
     ///

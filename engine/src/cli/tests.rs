@@ -73,6 +73,11 @@ fn healthy() -> Status {
     Status { ready: true, copies: 2, nodes: vec![node("anna"), node("ben")], ..status() }
 }
 
+/// As [`healthy`], without the warning of two replicas.
+fn unreplicated() -> Status {
+    Status { copies: 1, ..healthy() }
+}
+
 /// A node's admin listener that shows `status` and does nothing else.
 fn node(status: Status) -> (String, AdminHandle, Arc<Requests>) {
     let (address, handle, requests, _) = changing_node(status);

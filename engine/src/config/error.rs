@@ -274,6 +274,15 @@ pub enum ConfigError {
         /// What is wrong, and what to do.
         why: String,
     },
+    /// `--cache` with a flag that contradicts it.
+    #[doc(hidden)]
+    #[error("--cache excludes --{flag}, since {advice}")]
+    NotForCache {
+        /// That flag.
+        flag: &'static str,
+        /// The reason, and what to do.
+        advice: &'static str,
+    },
 }
 
 impl ConfigError {

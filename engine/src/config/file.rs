@@ -146,7 +146,8 @@ mod tests {
     #[test]
     fn booleans_are_refused_for_keys_that_take_a_value() {
         for key in setting_names::<GivenSettings>().iter().filter(|key| {
-            !["create", "standalone", "admin-open-probes", "aclfile-watch"].contains(&key.as_str())
+            !["create", "standalone", "cache", "admin-open-probes", "aclfile-watch"]
+                .contains(&key.as_str())
         }) {
             for value in ["true", "false"] {
                 let text = format!("{key} = {value}");

@@ -85,7 +85,12 @@ impl GivenSettings {
         let [line, environment, defaults] =
             [ValueSource::CommandLine, ValueSource::EnvVariable, ValueSource::DefaultValue]
                 .map(|source| Self::from_source(matches, source));
-        line.over(environment).over(Self { create: None, standalone: None, ..defaults })
+        line.over(environment).over(Self {
+            create: None,
+            standalone: None,
+            cache: None,
+            ..defaults
+        })
     }
 
     /// Parses words such as `--max-memory=1g`, and ignores the environment.
@@ -104,14 +109,14 @@ impl GivenSettings {
         self.or(lower)
     }
 
-    /// Fills in the defaults of the table.
+    /// Fills in the defaults of `--cache`, and then those of the table.
     pub(crate) fn with_defaults(&self) -> Self {
         static DEFAULTS: LazyLock<GivenSettings> = LazyLock::new(|| {
             let with_flag = rows().filter(|row| !row.heading.is_empty());
             let words = with_flag.filter_map(|it| Some(format!("--{}={}", it.name, it.default?)));
             GivenSettings::parse(words).expect("each flag accepts its default")
         });
-        self.clone().or(DEFAULTS.clone())
+        self.clone().or(self.cache_defaults()).or(DEFAULTS.clone())
     }
 
     /// The settings that this node's cluster must have.

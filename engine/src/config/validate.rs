@@ -116,6 +116,7 @@ fn check_required(settings: &GivenSettings) -> Result<(Start, Option<DiskSetting
     let mut errors = Vec::new();
     let start = validate_start_flags(settings).map_err(|error| errors.push(error));
     let disk = validate_disk_settings(settings).map_err(|error| errors.push(error));
+    errors.extend(settings.cache_conflicts());
     errors.extend(addresses::missing_flags(settings));
     match (start, disk, errors.len()) {
         (Ok(start), Ok(disk), 0) => Ok((start, disk)),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use piccolo_core::node::Persistence;
+use piccolo_schema::features::{CACHE, has};
 use piccolo_schema::release::Release;
 use piccolo_wal::{Directory, DiskError, DiskSettings, WalLoader};
 
@@ -45,6 +46,16 @@ impl DataDirectory {
         self.wal_loader.node_file.limit_format(release.directory_format).map_err(|format| {
             NodeError::FormatTooNew { path: self.settings.path.clone(), format, release }
         })
+    }
+
+    /// Fails if the roster's members differ from this node in `--cache`. While they are down, no
+    /// member could refuse this node.
+    pub(super) fn check_cache_mode(&self, is_cache: bool) -> Result<(), NodeError> {
+        if self.wal_loader.roster().expected().all(|it| has(it.features, CACHE) == is_cache) {
+            return Ok(());
+        }
+        let path = self.settings.path.clone();
+        Err(if is_cache { NodeError::NotOfCache(path) } else { NodeError::OfCache(path) })
     }
 
     /// Creates and locks the directory, and opens its WAL. Fails if it belongs to a node of another

@@ -46,6 +46,18 @@ pub(crate) enum NodeError {
     )]
     HasOtherMembers { path: PathBuf, member: String },
     #[error(
+        "{} belongs to a cluster that is a cache: start this node with --cache and --members-dir, \
+         or use an empty directory for another cluster",
+        .0.display()
+    )]
+    OfCache(PathBuf),
+    #[error(
+        "{} belongs to a cluster that is not a cache: remove --cache, or create a new cluster on \
+         empty directories",
+        .0.display()
+    )]
+    NotOfCache(PathBuf),
+    #[error(
         "{} has keys in database {database}, which `databases` excludes: set it to {} or more",
         .path.display(),
         .database + 1

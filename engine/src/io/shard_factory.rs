@@ -3,6 +3,7 @@
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
+use piccolo_admin_api::verdict::TWO_REPLICAS_WARNING;
 use piccolo_core::node::Persistence;
 use piccolo_core::shard::{
     ListenerSettings, ScriptTime, Shard, ShardBuilder, ShardConfig, SharedCounters,
@@ -125,6 +126,21 @@ impl ShardFactory<'_> {
             .inspect(|limits| tracing::info!("{limits}"))
     }
 
+    /// Warns of flags that are probably mistakes, unless a stored setting overrides them.
+    fn warn_of_flags(self, container: Option<ContainerLimits>) {
+        let is_stored = |name| self.shard_counters[0].users().settings.stored(name).is_some();
+        if self.config.replicas == 2 && !is_stored("replicas") {
+            tracing::warn!("{TWO_REPLICAS_WARNING}");
+        }
+        let has_limit = self.config.max_memory > 0 || container.is_some() || is_stored("maxmemory");
+        if self.config.given.is_cache() && !has_limit {
+            tracing::warn!(
+                "a cache without a memory limit never evicts: set --max-memory to about 75 % of \
+                 this node's memory, unless `piccolo config set max-memory` has stored a limit"
+            );
+        }
+    }
+
     /// Starts one thread per shard and the WAL thread, connected to the reactor and to each other.
     pub(super) fn start(
         self,
@@ -146,6 +162,7 @@ impl ShardFactory<'_> {
         let cores = pin::listed_cores(&config.pin)?;
         let container_bytes = cgroup::memory_limit_bytes();
         let container = container_bytes.and_then(|bytes| self.container_limits(bytes));
+        self.warn_of_flags(container);
         if let Some((DataDirectory { wal_loader, .. }, limits)) = directory.as_mut().zip(container)
         {
             wal_loader.segment_bytes = wal_loader.segment_bytes.min(limits.wal);

@@ -34,6 +34,7 @@ impl Defragmenter {
     pub fn advance(&mut self, table: &mut SlotTable, work: &mut usize) -> bool {
         loop {
             let (mut bucket_scratch, mut seen) = (std::mem::take(&mut self.bucket_scratch), 0);
+            table.prefetch_scan(self.hash_cursor);
             let next = table.scan_mut(self.hash_cursor, &mut bucket_scratch, |handle| {
                 if seen == self.finished_in_run && self.advance_in_entry(handle, work) {
                     self.finished_in_run += 1;

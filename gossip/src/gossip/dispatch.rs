@@ -217,6 +217,7 @@ impl Gossip {
         from: SocketAddr,
         message: Message,
     ) -> Result<(), Reject> {
+        self.check_cache_mode(from, &message)?;
         if message.body == Body::ConfirmRollback {
             self.record_rollback(now, from, &message);
             return Ok(());

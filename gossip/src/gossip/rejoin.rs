@@ -14,6 +14,7 @@ use crate::action::{Event, Fatal};
 use crate::member::{Member, State, UNKNOWN_PORT};
 use crate::pending_join::Rejoin;
 use crate::protocol::message::{Body, Message, Refusal};
+use crate::protocol::reject::Reject;
 use crate::protocol::report::Report;
 use crate::roster::{Roster, RosterEntry, RosterStatus};
 use crate::timers::{Timer, Timers};
@@ -219,6 +220,28 @@ impl Gossip {
         let comes_back =
             update.state == State::Joining && update.features & RESTARTED_WITH_WAL != 0;
         comes_back && self.me().said != State::Joining && self.table.get(&update.name).is_none()
+    }
+
+    /// Keeps a cache node apart from a node of another kind that has the same cluster id. No member
+    /// has admitted one of them: it has entered the cluster of its roster by itself.
+    ///
+    /// The driver compares `--cache` with the roster, so a node that lists other members is right.
+    /// Earlier releases do not compare, and once in a cluster they obey only `NotInRoster`.
+    pub(super) fn check_cache_mode(
+        &mut self,
+        by: SocketAddr,
+        message: &Message,
+    ) -> Result<(), Reject> {
+        let differs = |it: &&Member| it.state.is_live() && it.is_cache() != self.me().is_cache();
+        let Some(other) = message.updates.iter().find(differs) else { return Ok(()) };
+        let (theirs, ours) = (other.protocol, self.me().protocol);
+        if self.roster().expected().next().is_none() {
+            self.stop_with_fatal(Fatal::Version { theirs, ours });
+        } else if !matches!(message.body, Body::Refuse(_)) {
+            let me = vec![self.me().clone()];
+            self.send(by, message.from, Body::Refuse(Refusal::NotInRoster), me);
+        }
+        Err(Reject::Version { theirs, ours })
     }
 
     /// Prevents two parts of a cluster from merging if one has resumed from a stale roster, so that

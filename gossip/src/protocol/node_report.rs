@@ -64,6 +64,12 @@ pub struct NodeReport {
     /// The keys in those replicas.
     #[doc(hidden)]
     pub held_keys: u64,
+    /// The replicas of its led slots that it still has to copy to other nodes.
+    #[doc(hidden)]
+    pub missing_replicas: u32,
+    /// The size of those replicas.
+    #[doc(hidden)]
+    pub missing_kibibytes: u32,
 }
 
 impl NodeReport {
@@ -92,6 +98,8 @@ impl NodeReport {
         to.set_lagging(self.is_lagging);
         to.set_held_slots(self.held_slots);
         to.set_held_keys(self.held_keys);
+        to.set_missing_replicas(self.missing_replicas);
+        to.set_missing_kibibytes(self.missing_kibibytes);
         to.set_vetoes_workers(self.vetoes_workers);
         if let Some(worker) = &self.worker {
             to.set_worker(worker.as_str());
@@ -124,6 +132,8 @@ impl NodeReport {
             is_lagging: from.get_lagging(),
             held_slots: from.get_held_slots(),
             held_keys: from.get_held_keys(),
+            missing_replicas: from.get_missing_replicas(),
+            missing_kibibytes: from.get_missing_kibibytes(),
         }
     }
 }
@@ -190,6 +200,8 @@ pub(crate) mod tests {
             is_lagging: true,
             held_slots: u16::MAX,
             held_keys: u64::MAX,
+            missing_replicas: u32::MAX,
+            missing_kibibytes: u32::MAX - 1,
         }
     }
 }

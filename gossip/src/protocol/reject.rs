@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::{ClusterId, NodeId};
 
 use super::auth::AuthFault;
+use super::versions::describe_reject;
 use crate::member::TextFault;
 
 /// Why a datagram was dropped. The fault is always the sender's or the network's, so the caller
@@ -56,10 +57,9 @@ pub enum Reject {
         /// The configured limit on the number of members.
         members_max: usize,
     },
-    /// From a node without a cluster that shares no protocol version with this node, so the two
-    /// cannot bootstrap together.
-    #[error("the sender supports protocol versions {} to {}, this node {} to {}", theirs.0,
-            theirs.1, ours.0, ours.1)]
+    /// From a node that shares no protocol version with this node, so the two cannot be in one
+    /// cluster.
+    #[error("{}", describe_reject(*theirs, *ours))]
     Version {
         /// Oldest and newest version that the sender supports.
         theirs: (u16, u16),

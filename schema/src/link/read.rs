@@ -412,7 +412,7 @@ fn validated_version(term: u32, seq: u64) -> Result<Version, Malformed> {
 }
 
 /// Joins the two halves of a 128-bit number: a node or cluster id, a nonce or a MAC.
-fn read_id(id: wire::id::Reader<'_>) -> u128 {
+pub(crate) fn read_id(id: wire::id::Reader<'_>) -> u128 {
     (u128::from(id.get_high()) << 64) | u128::from(id.get_low())
 }
 

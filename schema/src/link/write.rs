@@ -666,7 +666,7 @@ fn write_version(mut to: wire::version::Builder<'_>, version: Version) {
 }
 
 /// Writes a 128-bit number as two halves: a node or cluster id, a nonce or a MAC.
-fn write_id(mut to: wire::id::Builder<'_>, id: u128) {
+pub(crate) fn write_id(mut to: wire::id::Builder<'_>, id: u128) {
     to.set_high((id >> 64) as u64);
     to.set_low(id as u64);
 }

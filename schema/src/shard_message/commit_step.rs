@@ -1,6 +1,6 @@
 //! The steps of a parallel commit. `docs/internals/two-phase-commit.md` explains the protocol.
 
-use crate::ids::Slot;
+use crate::ids::{Era, Slot};
 use crate::peer_capnp::commit_step as wire;
 
 /// The id of one attempt of a transaction.
@@ -27,6 +27,12 @@ pub enum CommitStep {
     Cancel,
     /// Applies the writes and unlocks, once all intents are durable. An empty intent stays.
     Install,
+    /// In a cache: asks the decision slot whether it is still in this era, and so has lost nothing.
+    #[doc(hidden)]
+    CheckEra(Era),
+    /// In a cache: deletes an intent whose outcome is unknown, and the keys that it would change.
+    #[doc(hidden)]
+    DeleteKeys,
 }
 
 impl CommitStep {
@@ -44,6 +50,8 @@ impl CommitStep {
             Self::Decide => to.set_decide(()),
             Self::Cancel => to.set_cancel(()),
             Self::Install => to.set_install(()),
+            Self::CheckEra(era) => to.set_check_era(era.0),
+            Self::DeleteKeys => to.set_delete_keys(()),
         }
     }
 
@@ -63,6 +71,8 @@ impl CommitStep {
             wire::Decide(()) => Self::Decide,
             wire::Cancel(()) => Self::Cancel,
             wire::Install(()) => Self::Install,
+            wire::CheckEra(era) => Self::CheckEra(Era(era)),
+            wire::DeleteKeys(()) => Self::DeleteKeys,
         };
         Some((from.get_attempt().ok()?.try_into().ok()?, step))
     }

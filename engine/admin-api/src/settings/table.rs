@@ -55,6 +55,9 @@ macro_rules! settings_table {
         given expect: usize = whole("nodes, including this one, such as 2");
     /// Instead of --create: run one node that listens only for clients, and on --admin if given
     "standalone": flag(CLUSTER, "").omitted_if_unset(), given standalone: bool;
+    /// Keep one replica of each key, evict, and continue without the keys of a failed node; all
+    /// nodes need it
+    "cache": flag(CLUSTER, "").omitted_if_unset(), given cache: bool;
     /// This machine's host name or IP address; makes the node reachable from other machines
     "host": flag(CLUSTER, "HOST").omitted_if_unset()
         .common("Name or IP address at which others reach this node"), given host: Host;
@@ -104,7 +107,7 @@ macro_rules! settings_table {
         .common("Memory limit for keys and values, such as 512m")
         .in_config(&["maxmemory"]).stored(Memory).only_reported(),
         given max_memory: ByteCount, shard MemoryMax(usize);
-    /// Eviction policy at --max-memory, such as allkeys-lru
+    /// Eviction policy at --max-memory [default: noeviction, or allkeys-lru with --cache]
     "evict": flag(DATA, "POLICY").by_default("noeviction").in_config(&["maxmemory-policy"])
         .common("Eviction policy at that limit, such as allkeys-lru")
         .stored(Choice(&["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",

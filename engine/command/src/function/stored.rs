@@ -1,7 +1,7 @@
 //! The libraries as strings in the system database of one slot, where they are replicated, stored
 //! and migrated like any other data.
 
-use piccolo_resp::{Args, Reply, number};
+use piccolo_resp::{Args, Reply, number, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::UnixMillis;
@@ -19,6 +19,8 @@ const TOMBSTONE_PREFIX: &[u8] = b"deleted-library:";
 const TOMBSTONE_MILLIS: u64 = 10_000;
 /// The version before the first change.
 const INITIAL_VERSION: u64 = 1;
+/// The version of libraries that a cache has lost. No lease has it, so no change is stored.
+const LOST_VERSION: u64 = 0;
 
 /// The slot that holds the libraries. It belongs to the first shard of a node.
 pub fn slot() -> Slot {
@@ -88,6 +90,40 @@ pub fn update_from(keyspace: &Keyspace<'_>, base_version: u64) -> Update {
     update
 }
 
+/// Marks the libraries of an empty slot as lost, until [`restore`].
+#[doc(hidden)]
+pub fn mark_lost(keyspace: &mut Keyspace<'_>) {
+    put_head(keyspace, [LOST_VERSION; 2], b"");
+}
+
+/// Whether the libraries wait for [`restore`].
+#[doc(hidden)]
+pub fn are_lost(keyspace: &Keyspace<'_>) -> bool {
+    version(keyspace) == LOST_VERSION
+}
+
+/// The record of each library.
+#[doc(hidden)]
+pub fn all_records(keyspace: &Keyspace<'_>) -> Vec<Vec<u8>> {
+    update_from(keyspace, 0).records.into_iter().map(|(_, record)| record).collect()
+}
+
+/// Stores lost libraries under their former version, so that the leases on them stay valid.
+#[doc(hidden)]
+pub fn restore(keyspace: &mut Keyspace<'_>, version: u64, records: &[Vec<u8>]) {
+    for record in records {
+        if let Some(name) = value::array_items(record).and_then(|mut it| value::bulk(it.next()?)) {
+            keyspace.put(keyspace.key(&[LIBRARY_PREFIX, name].concat()), record, None);
+        }
+    }
+    put_head(keyspace, [version.max(INITIAL_VERSION); 2], b"");
+}
+
+fn put_head(keyspace: &mut Keyspace<'_>, version_and_previous: [u64; 2], changed_names: &[u8]) {
+    let head = [version_and_previous.map(u64::to_le_bytes).as_flattened(), changed_names].concat();
+    keyspace.put(keyspace.key(HEAD_KEY), &head, None);
+}
+
 /// `LIBRARY.STORE version name record [name record ...]`, and `LIBRARY.DELETE`, whose records are
 /// all empty. Replies 1, or 0 without any change if the libraries have another version.
 pub(crate) fn compare_and_swap(
@@ -115,8 +151,6 @@ pub(crate) fn compare_and_swap(
         }
         names.push(name);
     }
-    let versions = [hash.max(INITIAL_VERSION + 1), previous].map(u64::to_le_bytes);
-    let head = [versions.as_flattened(), &names.join(&b' ')].concat();
-    keyspace.put(keyspace.key(HEAD_KEY), &head, None);
+    put_head(keyspace, [hash.max(INITIAL_VERSION + 1), previous], &names.join(&b' '));
     reply.integer(1);
 }

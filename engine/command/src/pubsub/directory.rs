@@ -24,6 +24,10 @@ use crate::glob;
 /// PSUBSCRIBE more expensive.
 pub const SLOT_COUNT: u16 = 16;
 
+/// In a slot that a cache has recreated: the hash of the shards that have not added their entries
+/// again. They receive the messages of all channels.
+const RESUBSCRIBING_KEY: &[u8] = b"resubscribing";
+
 /// The directory's slots. They are a prime apart, to spread over shards as well as nodes.
 pub fn slots() -> impl Iterator<Item = Slot> {
     (0..SLOT_COUNT).map(slot_with_index)
@@ -92,8 +96,28 @@ pub fn find_receivers<'a>(
             }
         }
     }
+    receivers.extend(fields(RESUBSCRIBING_KEY).map(|(shard, _)| shard));
     receivers.sort_unstable();
+    receivers.dedup();
     receivers
+}
+
+/// Makes these shards receivers of all channels of the slot, each until [`end_resubscription`].
+#[doc(hidden)]
+pub fn begin_resubscription(keyspace: &mut Keyspace<'_>, shards: &[ShardAddress]) {
+    let added = keyspace.alter(keyspace.key(RESUBSCRIBING_KEY), Kind::Hash, |hash| {
+        for shard in shards {
+            hash.set(&shard.encode(), b"");
+        }
+    });
+    debug_assert!(added.is_ok(), "the slot is empty");
+}
+
+/// Returns whether the shard was a receiver of all channels.
+#[doc(hidden)]
+pub fn end_resubscription(keyspace: &mut Keyspace<'_>, shard: ShardAddress) -> bool {
+    let key = keyspace.key(RESUBSCRIBING_KEY);
+    keyspace.alter(key, Kind::Hash, |hash| hash.remove(&shard.encode())).unwrap_or(false)
 }
 
 /// `DIRECTORY.FIND tag channel [tag channel ...]`: the encoded receivers of each channel.

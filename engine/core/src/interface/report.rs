@@ -31,6 +31,7 @@ pub(crate) struct ShardReport {
     pub(crate) refused_slots: u64,
     /// Their size when they were refused.
     pub(crate) refused_bytes: u64,
+    pub(crate) migrations: MigrationWork,
     pub(crate) census: CensusCounts,
     pub(crate) service: Arc<SlotService>,
     /// Nodes whose replica of a slot led here is incomplete or out of reach.
@@ -55,6 +56,18 @@ pub(crate) struct ShardReport {
     pub(crate) oom_errors: u64,
     /// Pops are paused, and every popped element is delivered or back in its key.
     pub(crate) have_pops_ended: bool,
+}
+
+/// What remains of the migrations of led slots, whether they run, are queued or are blocked.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MigrationWork {
+    pub(crate) slots: u64,
+    /// The replicas that those slots lack.
+    pub(crate) replicas: u64,
+    /// The size of those replicas.
+    pub(crate) bytes: u64,
+    /// The size of the replicas that are no longer missing, since the node started.
+    pub(crate) finished_bytes: u64,
 }
 
 /// The results of one census: a scan that counts a shard's slots by the health of their replicas.
@@ -140,6 +153,15 @@ impl ShardReports {
 
     pub(crate) fn sum(&self, count: fn(&ShardReport) -> u64) -> u64 {
         self.iter().map(count).fold(0, u64::saturating_add)
+    }
+
+    pub(crate) fn migrations(&self) -> MigrationWork {
+        MigrationWork {
+            slots: self.sum(|it| it.migrations.slots),
+            replicas: self.sum(|it| it.migrations.replicas),
+            bytes: self.sum(|it| it.migrations.bytes),
+            finished_bytes: self.sum(|it| it.migrations.finished_bytes),
+        }
     }
 
     pub(crate) fn memory_bytes_max(&self) -> u64 {

@@ -159,7 +159,7 @@ impl Node {
         self.pause_pops(now, is_drained || is_last || self.leave.is_drain_slow);
         // Only a member can open links, which it needs to put popped elements back.
         let have_pops_ended = self.state.shard_totals.popping_shards == 0;
-        if is_drained && have_pops_ended {
+        if self.state.has_resigned(is_drained && have_pops_ended, now) {
             self.depart(now);
         } else if is_last && (have_pops_ended || !self.has_dead_member()) {
             self.depart_as_last_member(now);

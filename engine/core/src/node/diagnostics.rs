@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use piccolo_admin_api::cache::CacheStatus;
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::Difference;
-use piccolo_admin_api::health::HeldReplicas;
+use piccolo_admin_api::health::{HeldReplicas, MissingReplicas};
 use piccolo_admin_api::leaders::Home;
 use piccolo_admin_api::service::{ServiceStatus, Unavailable};
 use piccolo_admin_api::shortage::Shortage;
@@ -15,6 +16,18 @@ use piccolo_schema::ids::NodeId;
 use super::{Handovers, Node, differences, shortage, slowness};
 
 impl Node {
+    /// Whether the node runs with `--cache`.
+    #[doc(hidden)]
+    pub fn is_cache(&self) -> bool {
+        self.state.is_cache()
+    }
+
+    /// `None` unless the node runs with `--cache`.
+    #[doc(hidden)]
+    pub fn cache_status(&self) -> Option<CacheStatus> {
+        self.state.cache_status()
+    }
+
     /// The reads and writes that fail through this node, by the leaders' reports.
     pub fn service_status(&self) -> ServiceStatus {
         let mut status = self.service.status(&self.state, &self.links);
@@ -106,6 +119,17 @@ impl Node {
             Some((member.name.clone(), held))
         };
         self.state.members().filter_map(held).collect()
+    }
+
+    /// The replicas that the live members still have to copy.
+    #[doc(hidden)]
+    pub fn missing_replicas(&self) -> MissingReplicas {
+        let mut missing = MissingReplicas::default();
+        for report in self.state.members().filter_map(|it| self.state.live_report(it.id)) {
+            missing.replicas += u64::from(report.missing_replicas);
+            missing.bytes += u64::from(report.missing_kibibytes) * 1024;
+        }
+        missing
     }
 
     /// The version of each live member, by name.

@@ -6,6 +6,11 @@ use std::time::Duration;
 use piccolo_gossip::NodeReport;
 use piccolo_schema::time::Moment;
 
+use crate::interface::report::MigrationWork;
+
+/// The steps of one migration take about as long as copying this many bytes.
+const SLOT_COST_BYTES: u64 = 64 << 10;
+
 /// Time without progress after which moves count as stalled. A new ring settles well within it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -35,6 +40,10 @@ pub struct Progress {
     /// The totals when the rebalancing began on any node, and the time that this node has spent
     /// migrating since.
     rebalancing_start: Option<(MigrationTotals, Duration)>,
+    /// [`MigrationWork::finished_bytes`] when the rebalancing began.
+    finished_bytes_at_start: u64,
+    /// The most slots that were pending at once in this rebalancing.
+    pending_peak: u64,
     updated_at: Moment,
 }
 
@@ -49,6 +58,17 @@ impl Progress {
         left: PendingMigrations,
         moved: MigrationTotals,
     ) -> (MigrationTotals, Option<Duration>) {
+        self.update_with_sizes(now, left, moved, MigrationWork::default())
+    }
+
+    /// As [`Self::update`], and the estimate also weighs the sizes of the replicas.
+    pub(crate) fn update_with_sizes(
+        &mut self,
+        now: Moment,
+        left: PendingMigrations,
+        moved: MigrationTotals,
+        work: MigrationWork,
+    ) -> (MigrationTotals, Option<Duration>) {
         let passed = now.since(std::mem::replace(&mut self.updated_at, now));
         let count = left.moving + left.waiting;
         if count == 0 && !left.elsewhere {
@@ -57,6 +77,7 @@ impl Progress {
         }
         let Some((before, spent)) = &mut self.rebalancing_start else {
             self.rebalancing_start = Some((moved, Duration::ZERO));
+            (self.finished_bytes_at_start, self.pending_peak) = (work.finished_bytes, count);
             return (MigrationTotals::default(), None);
         };
         if left.moving > 0 {
@@ -66,8 +87,13 @@ impl Progress {
             slots: moved.slots - before.slots,
             bytes: moved.bytes - before.bytes,
         };
-        let rest = || spent.mul_f64(count as f64 / done.slots as f64);
-        (done, (done.slots > 0 && count > 0).then(rest))
+        self.pending_peak = self.pending_peak.max(count);
+        let cost_left = count * SLOT_COST_BYTES + work.bytes;
+        // The next leader completes some slots, so `done` may lack them.
+        let cost_done = done.slots.max(self.pending_peak - count) * SLOT_COST_BYTES
+            + work.finished_bytes.saturating_sub(self.finished_bytes_at_start);
+        let rest = || spent.mul_f64(cost_left as f64 / cost_done as f64);
+        (done, (cost_done > 0 && count > 0).then(rest))
     }
 }
 
@@ -146,6 +172,25 @@ mod tests {
         assert_eq!(update(610, 10, 40, 57), (50, Some(20)));
         assert_eq!(update(620, 0, 0, 107), (0, None));
         assert_eq!(update(630, 0, 10, 107), (0, None), "others");
+    }
+
+    #[test]
+    fn large_slots_that_remain_lengthen_the_estimate() {
+        let mut progress = Progress::default();
+        let mut update = |seconds, moving, finished_bytes: u64| {
+            let left = PendingMigrations { moving, waiting: 0, elsewhere: false };
+            let work = MigrationWork {
+                bytes: (10 << 30) - finished_bytes,
+                finished_bytes,
+                ..MigrationWork::default()
+            };
+            let now = Moment(5) + Duration::from_secs(seconds);
+            progress
+                .update_with_sizes(now, left, MigrationTotals::default(), work)
+                .1
+                .map(|it| it.as_secs())
+        };
+        assert_eq!([update(0, 20, 0), update(10, 10, 1 << 30)], [None, Some(89)]);
     }
 
     #[test]

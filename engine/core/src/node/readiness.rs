@@ -31,7 +31,9 @@ impl Node {
     /// Why the node is not ready for its share of requests, if it is not.
     pub fn not_ready_because(&self) -> Option<String> {
         let Observed { unrouted, missing, stranded, .. } = self.state.shard_totals;
-        let has_majority = self.state.members.majority || self.has_disk_majority();
+        // A cache has its lease instead.
+        let has_majority =
+            self.state.members.majority || self.has_disk_majority() || self.is_cache();
         if let Some(reason) = self.own_refusal_reason() {
             Some(reason)
         } else if !self.state.gossip.cluster().is_some() {
@@ -42,6 +44,8 @@ impl Node {
             Some("loading an RDB file".into())
         } else if self.links.has_stalled_shard {
             Some("a shard has not run for seconds: see `SLOWLOG GET` and the load".into())
+        } else if let Some(reason) = self.state.missing_cache_lease_reason() {
+            Some(reason)
         } else if let Some(awaited_members_reason) = self.awaited_members_reason() {
             Some(awaited_members_reason)
         } else if unrouted > 0 {

@@ -24,7 +24,7 @@ pub(super) struct NodeSettings {
 
 impl Node {
     pub(super) fn connect_settings(&mut self, shared: Arc<SharedUsers>) {
-        shared.settings.connect();
+        shared.settings.connect(self.state.gossip.me().is_cache());
         self.state.gossip.add_features(self.state.last_tick, STORED_SETTINGS);
         let (voters, table) = Default::default();
         let own_replicas = self.state.gossip.me().copies;
@@ -61,6 +61,8 @@ impl Node {
             }));
         }
         let stored = table.value(REPLICAS).and_then(parse_replicas);
+        // A single node may have stored a number before it became a cache.
+        let stored = stored.filter(|_| !self.state.gossip.me().is_cache());
         let replicas = stored.unwrap_or(settings.own_replicas);
         self.state.gossip.set_copies(now, replicas);
     }

@@ -6,6 +6,7 @@ use piccolo_gossip::{Gossip, Member, NodeReport, State};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
+use super::cache::NodeCache;
 use super::{Instances, Majority, NodeConfig, Observed, Reports};
 use crate::lease_grants::{Heartbeats, is_large_cluster};
 use crate::shard::{Members, TargetPlacement};
@@ -40,6 +41,8 @@ pub(super) struct NodeState {
     pub(super) is_leaving: bool,
     /// The node has sent its leave message, and the process is about to exit.
     pub(super) has_left: bool,
+    /// `None` without `--cache`.
+    pub(super) cache: Option<NodeCache>,
 }
 
 impl NodeState {

@@ -159,7 +159,8 @@ impl Node {
             (observed.leaderless > 0).then(|| self.leaderless_since.unwrap_or(now));
         self.roster_state.is_resuming &= observed.unrouted > 0;
         self.slowness.observe(&self.state, &mut self.outputs, now, self.links.has_stalled_shard);
-        self.state.heartbeats.set_measures_loss(self.slowness.measures_loss);
+        // By frequent heartbeats, a cache also notices soon that a read will get no answer.
+        self.state.heartbeats.set_measures_loss(self.slowness.measures_loss || self.is_cache());
         self.observe_disk(now);
         self.connect_users_once_routed(now, observed.unrouted);
         let inside = self.state.gossip.cluster().is_some() && !self.state.is_leaving;
@@ -208,6 +209,7 @@ impl Node {
             self.warn_of_name_refusals(now);
             self.needs_view_refresh |= self.pacing.take_due_view_refresh(&self.state, now);
         }
+        self.needs_view_refresh |= self.state.has_new_active_list();
         self.drain_gossip_actions(now);
         if !self.state.has_left {
             self.outputs.extend(

@@ -25,6 +25,7 @@ impl Node {
     /// serve no keys. Call this before the first client connects.
     pub fn set_users(&mut self, shared: Arc<SharedUsers>) {
         shared.with_replica(Replica::await_members);
+        self.state.connect_cache(&shared);
         self.connect_settings(shared.clone());
         self.users = Some(NodeUsers { shared, voters: None });
         self.advertise_user_table(self.state.last_tick);
@@ -70,6 +71,7 @@ impl Node {
     }
 
     pub(super) fn update_user_voters(&mut self, now: Moment) {
+        let is_cache = self.is_cache();
         let Some(users) = self.users.as_mut().filter(|it| it.voters.is_some()) else { return };
         let counts = |member: &Member| self.state.majority_tracker.counts_toward_majority(member);
         let voting =
@@ -94,7 +96,10 @@ impl Node {
             has_table: holders.any(|it| it.id != me && it.features & HAS_USER_TABLE != 0),
         };
         if users.voters.as_ref() != Some(&voters) {
-            users.shared.with_replica(|replica| replica.set_voters(voters.clone(), now));
+            users.shared.with_replica(|replica| {
+                replica.is_cache = is_cache;
+                replica.set_voters(voters.clone(), now);
+            });
             users.voters = Some(voters);
         }
     }

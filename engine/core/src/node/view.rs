@@ -70,6 +70,7 @@ impl Node {
             (self.state.members, self.state.unstored_peers) = (Arc::new(members), unstored_peers);
             self.outputs.push_view(&self.state);
         }
+        self.state.update_cache(&mut self.outputs, now);
         if self.pacing.take_due_placement(&self.state, now) {
             self.refresh_target_placement(now);
         }

@@ -72,6 +72,8 @@ pub(crate) struct Replica<V: Value> {
     /// Lines for the server log.
     pub(crate) warnings: Vec<String>,
     pub(crate) local: V::Local,
+    /// Either half of a cache keeps serving, so a change needs more than half of the listed voters.
+    pub(crate) is_cache: bool,
     /// The highest ballot that this node has seen.
     promised: Version,
     voters: Voters,
@@ -291,7 +293,7 @@ impl<V: Value> Replica<V> {
             // A new voter has not answered yet, which is no reason to end the current lease.
             let current = self.confirmed_until.min(now + LEASE);
             current.max(match &self.table.config {
-                Some(config) => self.quorum_value(config, now, of),
+                Some(config) => self.lease_end(config, now, of),
                 None if self.awaits_unheard_member() => Moment(0),
                 None => self.voters.majority_value(of).unwrap_or(Moment::NEVER),
             })

@@ -1,5 +1,6 @@
 //! State that all parts of a shard share: identity, time, membership, settings and counters.
 
+mod cache;
 pub(crate) mod control;
 pub(crate) mod derived_limit;
 mod endpoints;
@@ -34,6 +35,7 @@ use crate::shard::protocol::step::AttemptIds;
 use crate::stats::activity::ActivityMeter;
 use crate::stats::counters::{Counters, Proto, SharedCounters};
 use crate::stats::info::InfoGauges;
+use cache::CacheView;
 use control::{Action, ShardConfig};
 use members::{Members, TargetPlacement};
 use memory::MemoryLimit;
@@ -76,6 +78,8 @@ pub(crate) struct Context {
     /// Opens every keyspace in which a command runs. It is derived from the other fields.
     pub(crate) command_settings: CommandSettings,
     pub(crate) users: UserView,
+    /// `None` without `--cache`, and until the node has entered its cluster.
+    pub(crate) cache: Option<CacheView>,
     /// Some client of the node listens with MONITOR.
     pub(crate) is_monitored: bool,
     /// The users are confirmed, the node is not monitored, and no script was busy at the last tick:
@@ -132,6 +136,7 @@ impl Context {
             settings: Settings::new(limits, password, acks),
             command_settings: CommandSettings::default(),
             users: UserView::new(shared[0].users().clone()),
+            cache: None,
             is_monitored: false,
             skips_checks: true,
             memory: MemoryLimit::new(memory_max, policy),
@@ -161,6 +166,7 @@ impl Context {
     /// Enters `cluster`, whose id also seeds the key hasher.
     pub(crate) fn enter_cluster(&mut self, cluster: ClusterId) {
         (self.cluster, self.hasher) = (cluster, KeyHasher::new(cluster));
+        self.cache = self.users.shared.cache.get().cloned().map(CacheView::new);
         self.adopt_locator();
     }
 

@@ -5,9 +5,11 @@
 
 pub(crate) mod backup;
 pub(crate) mod blocking;
+pub(crate) mod cache;
 pub(crate) mod disk_probes;
 pub(crate) mod keyspace;
 pub(crate) mod leader;
+pub(crate) mod lost_slots;
 pub(crate) mod messaging;
 pub(crate) mod pubsub;
 pub(crate) mod registers;

@@ -236,6 +236,7 @@ impl Maintenance {
         self.migrations.start_handovers(slots, env);
         self.migrations.recheck_withheld_slots(slots, env);
         self.migrations.check_leave_order(slots, env);
+        env.context.report.migrations = self.migrations.queue.remaining.totals();
         slots.tick_admissions(env);
         slots.tick_reservations(&mut env.context, &self.slot_counter.refused);
         self.polls.scan_next_part(slots, env);

@@ -63,9 +63,17 @@ impl<'a> Probe<'a> {
             leader: group.leader(),
             leads: group.is_leader(),
             serves: group.serves(),
-            leased_until: group.leased_until(|voter, epoch| {
-                self.env.context.members.bonds.valid_until(voter, epoch)
-            }),
+            leased_until: group
+                .leased_until(|voter, epoch| {
+                    self.env.context.members.bonds.valid_until(voter, epoch)
+                })
+                .min(
+                    self.env
+                        .context
+                        .cache
+                        .as_ref()
+                        .map_or(Moment::NEVER, |it| it.shared.lease_end()),
+                ),
             entries: local_slot.table.len(),
         })
     }

@@ -15,6 +15,7 @@
 mod acknowledgement;
 pub(crate) mod activation;
 pub(crate) mod admission;
+pub(crate) mod cache;
 pub(crate) mod change_feed;
 mod damage;
 pub(crate) mod diffs;
@@ -61,6 +62,7 @@ use piccolo_store::slot_set::SlotSet;
 use crate::shard::context::Context;
 use acknowledgement::PendingReplies;
 use admission::Admissions;
+use cache::LostSlotSearch;
 use change_feed::ChangeFeed;
 use diffs::{DiffApplications, IncomingDiffs};
 use eviction::Eviction;
@@ -134,6 +136,7 @@ pub(crate) struct Replicas<O> {
     pub(crate) awaiting_scrub: SlotSet,
     /// The slots that the scrub is to compare soon, when they are led here.
     pub(crate) unverified: SlotSet,
+    pub(crate) lost_slot_search: LostSlotSearch,
     sweep_cache: Option<Box<SweepCache>>,
     /// Dropped tables, which are freed a little in each turn.
     pub(crate) lazy_free: LazyFree,
@@ -178,6 +181,7 @@ impl<O: Observer> Replicas<O> {
     #[inline]
     pub(crate) fn may_serve(&mut self, context: &Context, slot_index: usize) -> bool {
         self.local_slots[slot_index].may_serve(context.now.moment, &context.members)
+            && !self.feed.lacks_cache_lease
     }
 
     /// The replicas that are not [alone](Group::is_alone), with their indices.

@@ -25,6 +25,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::backup::leader::{Backups, tick_backups};
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::ClientsRequest;
+use crate::shard::features::scripts::code_copy::CodeCopy;
 use crate::shard::features::scripts::leader::LibraryLeases;
 use crate::shard::features::transactions::leader::sequences::Sequences;
 use crate::shard::features::transactions::leader::submissions::Submissions;
@@ -47,6 +48,8 @@ pub(crate) struct Slots {
     /// The direct requests for `server_commands`, until the input that has them is handled.
     pub(crate) server_requests: Vec<ClientsRequest>,
     pub(crate) library_leases: Box<LibraryLeases>,
+    /// Used only in the first shard of a cache node.
+    pub(crate) code_copy: Box<CodeCopy>,
     pub(crate) subscriber_lookups: Box<SubscriberLookups>,
     /// This shard's state as a participant in transactions across slots.
     pub(crate) participants: Participants,
@@ -74,6 +77,7 @@ impl Slots {
             user_requests: Vec::new(),
             server_requests: Vec::new(),
             library_leases: Box::default(),
+            code_copy: Box::default(),
             subscriber_lookups: Box::default(),
             participants: Participants::default(),
             submissions: Box::default(),

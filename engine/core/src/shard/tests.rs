@@ -2,6 +2,7 @@
 
 mod backup;
 mod batches;
+mod cache;
 mod client_limits;
 mod client_list;
 mod cluster;

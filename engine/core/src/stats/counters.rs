@@ -110,6 +110,8 @@ pub(crate) struct Counters {
     pub(crate) slots_led: u64,
     /// How many times a slot has lost acknowledged writes, or may have.
     pub(crate) slots_with_data_loss: u64,
+    /// Slots of a cache that were recreated empty here.
+    pub(crate) cache_slots_recreated: u64,
     /// Completed slot migrations.
     pub(crate) migrations_completed: u64,
     pub(crate) snapshots_sent: u64,
@@ -212,6 +214,9 @@ pub struct SharedCounters {
     pub replicas: Gauge,
     /// Slots that have lost acknowledged writes, or may have, so far.
     pub slots_lost: Gauge,
+    /// Slots of a cache that were recreated empty here. They are not in `slots_lost`.
+    #[doc(hidden)]
+    pub cache_slots_recreated: Gauge,
     /// Snapshots sent so far.
     pub snapshots: Gauge,
     /// Bytes of snapshots sent so far.
@@ -372,6 +377,7 @@ impl SharedCounters {
         self.link_faults.set(counters.links_closed_for_peer_fault);
         self.slots_led.set(counters.slots_led);
         self.slots_lost.set(counters.slots_with_data_loss);
+        self.cache_slots_recreated.set(counters.cache_slots_recreated);
         self.slots_moved.set(counters.migrations_completed);
         self.snapshots.set(counters.snapshots_sent);
         self.snapshot_bytes.set(counters.snapshot_bytes_sent);

@@ -51,6 +51,7 @@ struct State {
     replica: Replica<StoredSettings>,
     /// A [`Node`](crate::node::Node) supplies the members.
     is_connected: bool,
+    is_cache: bool,
     has_old_member: bool,
     /// The version that each shard has applied.
     applied: Vec<Version>,
@@ -69,6 +70,7 @@ impl Default for SharedSettings {
         let state = State {
             replica,
             is_connected: false,
+            is_cache: false,
             has_old_member: false,
             applied: Vec::new(),
             admin_changes: VecDeque::new(),
@@ -113,9 +115,22 @@ impl SharedSettings {
         lock(&self.state).replica.table.clone()
     }
 
-    pub(crate) fn connect(&self) {
+    /// Checks a change for this cluster, as [`storable::assignment`] does for any.
+    pub(crate) fn assignment(&self, name: &str, value: Option<&str>) -> Result<Assignment, String> {
+        let assignment = storable::assignment(name, value)?;
+        let adds_replicas = assignment.name == storable::REPLICAS
+            && assignment.value.as_ref().is_some_and(|count| count != "1");
+        if adds_replicas && lock(&self.state).is_cache {
+            return Err(
+                "a cache has one replica: for more, create a cluster without --cache".into()
+            );
+        }
+        Ok(assignment)
+    }
+
+    pub(crate) fn connect(&self, is_cache: bool) {
         self.update(|state| {
-            state.is_connected = true;
+            (state.is_connected, state.is_cache) = (true, is_cache);
             state.replica.await_members();
         });
     }
@@ -178,7 +193,7 @@ impl SharedSettings {
         let current = lock(&self.state).of_shards.clone().unwrap_or_default();
         let completed = value.and_then(|it| storable::completed_value(name, it, &current));
         let value = completed.as_deref().or(value);
-        let assignment = storable::assignment(name, value).map_err(ChangeRefused::Invalid)?;
+        let assignment = self.assignment(name, value).map_err(ChangeRefused::Invalid)?;
         self.update(|State { admin_changes, has_old_member, .. }| {
             if *has_old_member && (value.is_some() || assignment.name == storable::EVENTS) {
                 return Err(ChangeRefused::OldMember);

@@ -10,7 +10,7 @@ use piccolo_admin_api::forecast::{Loss, Survival};
 use piccolo_admin_api::status::MemberState::{Dead, Leaving, Left, Stopped, Suspect};
 use piccolo_ring::zones::zone_limit;
 
-use super::{Forecast, Range};
+use super::{Forecast, Node, Range};
 
 /// What a loss costs. The order of the fields makes the worst outcome the greatest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +44,9 @@ impl Forecast<'_> {
     /// `None` while the node has no cluster, or the ring is empty.
     pub(in crate::admin) fn survival(&self) -> Option<Survival> {
         self.status.cluster.as_ref()?;
+        if self.is_cache {
+            return self.cache_survival();
+        }
         let topology = Topology::of(self)?;
         let nodes = topology.zones.values().flatten();
         let (outcome, name) =
@@ -54,6 +57,34 @@ impl Forecast<'_> {
         let worst = zones.map(|(name, nodes)| (topology.outcome(nodes), name)).max();
         survival.zone = worst.map(|(outcome, name)| outcome.describe(&format!("zone {name}")));
         survival.worker = self.worker_loss(&topology);
+        Some(survival)
+    }
+
+    /// A cache survives while more than half of its active nodes, which are those on the ring, run.
+    fn cache_survival(&self) -> Option<Survival> {
+        let active: BTreeSet<_> = self.status.ring.iter().flat_map(|it| &it.owners).collect();
+        let is_running =
+            |it: &&Node<'_>| active.contains(&it.member.name) && it.member.state != Suspect;
+        let running = || self.nodes.iter().filter(is_running);
+        let worst = |kind: &str, domain: for<'n> fn(&'n Node<'_>) -> Option<&'n String>| {
+            let mut sizes = BTreeMap::<_, usize>::new();
+            for name in running().filter_map(domain).filter(|name| !name.is_empty()) {
+                *sizes.entry(name).or_default() += 1;
+            }
+            let (name, lost) = sizes.into_iter().max_by_key(|(_, size)| *size)?;
+            let mut loss = Loss::default();
+            loss.keeps_member_quorum = 2 * (running().count() - lost) > active.len();
+            loss.text = if loss.keeps_member_quorum {
+                "yes, and its keys become misses".into()
+            } else {
+                format!("no, the active nodes would have no majority without {kind}{name}")
+            };
+            Some(loss)
+        };
+        let mut survival = Survival::default();
+        survival.node = worst("", |it| Some(&it.member.name))?;
+        survival.zone = worst("zone ", |it| Some(&it.member.zone));
+        survival.worker = worst("worker ", |it| it.worker.as_ref());
         Some(survival)
     }
 

@@ -1,4 +1,5 @@
-use piccolo_admin_api::forecast::LeaveForecast;
+use piccolo_admin_api::cache::CacheStatus;
+use piccolo_admin_api::forecast::{Growth, LeaveForecast};
 use piccolo_admin_api::locator::SharedSlot;
 use piccolo_admin_api::status::{DiskState, LinkDown, RangeStatus, WholeDatabase};
 use piccolo_ring::placement::{Candidate, Placement};
@@ -40,7 +41,7 @@ fn place(mut status: Status, percent: u64) -> Status {
         ..NodeHealth::default()
     };
     (status.nodes, status.ring) = (candidates.iter().map(health).collect(), Vec::new());
-    for (slots, owners) in Placement::new(&candidates, 3).ranges() {
+    for (slots, owners) in Placement::new(&candidates, status.copies as usize).ranges() {
         let (first, last) = (slots.start().number(), slots.end().number());
         for owner in owners {
             status.nodes[owner.0 as usize].memory_used_bytes +=
@@ -224,4 +225,73 @@ fn a_worker_that_may_hold_a_majority_is_named() {
     assert_eq!(text(&apart, "abcab").unwrap(), "yes, with room to recreate its replicas");
     apart.nodes[0].moves.slots_left = 1;
     assert!(text(&apart, "abcab").unwrap().starts_with("not yet"));
+}
+
+fn growth(status: &Status) -> Growth {
+    Forecast::of(status, &Diagnostics::default()).growth().unwrap()
+}
+
+#[test]
+fn the_advice_names_the_nodes_to_add_and_the_joins_that_do_not_help() {
+    for (zones, advice) in [
+        ("-", "21 % more data, add 3 nodes; up to 3 nodes add no room"),
+        ("---", "21 % more data, add 1 node"),
+        ("abc", "add 3 nodes (1 in zone a, 1 in zone b and 1 in zone c); each zone holds every"),
+        ("aabc", "add 2 nodes (1 in zone b and 1 in zone c);"),
+        ("aabbc", "82 % more data, add 1 node (1 in zone c);"),
+    ] {
+        let text = growth(&cluster(zones, 50)).text;
+        assert!(text.contains(advice), "{zones}: {text}");
+    }
+}
+
+#[test]
+fn following_the_advice_gains_what_it_has_promised() {
+    let fullest = |it: &Status| it.nodes.iter().map(|it| it.memory_used_bytes).max().unwrap();
+    for zones in ["--", "---", "------", "abc", "aabbcc", "aaab", "abcd", &"abc".repeat(20)] {
+        let before = cluster(zones, 1000);
+        let Growth { nodes, zones: added, gain_percent, .. } = growth(&before);
+        let added: String = added.iter().map(|(zone, count)| zone.repeat(*count)).collect();
+        let after = cluster(&format!("{zones}{added:-<nodes$}"), 1000);
+        let gain = (100 * fullest(&before) / fullest(&after) - 100) as u32;
+        assert!(gain_percent >= 10, "{zones}: {gain_percent}");
+        assert!(
+            (gain_percent - 2..gain_percent + 15).contains(&gain),
+            "{zones}: {gain} {gain_percent}"
+        );
+    }
+}
+
+#[test]
+fn no_node_is_advised_for_data_in_one_slot() {
+    let (slot, bytes) = (Database::new(16).unwrap().slot().unwrap(), 1 << 30);
+    let (mut hashtag, mut database) = (cluster("------", 10), cluster("---", 10));
+    database.nodes[0].databases =
+        vec![WholeDatabase { number: 16, keys: 1, bytes, room_bytes: None }];
+    for status in [&mut hashtag, &mut database] {
+        fill_slot(status, slot, bytes);
+        let Growth { nodes, text, .. } = growth(status);
+        assert!(nodes == 0 && text.starts_with("more nodes do not help, since 100 %"), "{text}");
+    }
+}
+
+/// A cluster as [`cluster`], with one replica and eviction.
+fn cache(zones: &str) -> Status {
+    evicting(place(Status { copies: 1, ..cluster(zones, 0) }, 100))
+}
+
+#[test]
+fn each_node_of_a_cache_adds_all_its_memory() {
+    assert_eq!(growth(&cache("-")).text, "for about 100 % more data, add 1 node");
+    assert_eq!(growth(&cache("aab")).text, "for about 33 % more data, add 1 node (1 in zone b)");
+}
+
+#[test]
+fn a_cache_survives_while_most_of_its_nodes_run() {
+    let diagnostics = Diagnostics { cache: Some(CacheStatus::default()), ..Diagnostics::default() };
+    for (zones, node, zone) in [("ab", false, false), ("abc", true, true), ("aabc", true, false)] {
+        let survival = Forecast::of(&cache(zones), &diagnostics).survival().unwrap();
+        let answers = [survival.node, survival.zone.unwrap()].map(|it| it.text.starts_with("yes"));
+        assert_eq!(answers, [node, zone], "{zones}");
+    }
 }

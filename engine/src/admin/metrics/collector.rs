@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use piccolo_admin_api::cache::CacheStatus;
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::{Difference, VERSION};
 use piccolo_admin_api::health::{ExtendedClusterReply, MovesReply};
@@ -72,6 +73,7 @@ impl NodeCollector {
         let diagnostics = self.view.diagnostics();
         add_clock_metrics(&status, &diagnostics.wrong_clocks, &mut out);
         add_home_metrics(&status, diagnostics.home.as_ref(), &mut out);
+        add_cache_metrics(diagnostics.cache.as_ref(), shards, &mut out);
         add_difference_metrics(&diagnostics.differences, &mut out);
         add_gossip_metrics(&status.counts.gossip, &mut out);
         let help = "Running nodes that are refused their names because of their data directories.";
@@ -109,6 +111,14 @@ fn add_verdict_metrics(status: &Status, reply: &ExtendedClusterReply, out: &mut 
     out.gauge("piccolo_cluster_links_down", help).set(status.links_down.len() as u64);
     let help = "1 if slots await a migration or a replica and none makes progress, else 0.";
     out.gauge("piccolo_migration_stalled", help).set(reply.service.are_moves_stalled.into());
+}
+
+fn add_cache_metrics(cache: Option<&CacheStatus>, shards: &[SharedCounters], out: &mut Families) {
+    let help = "Nodes that may hold slots of the cache; 0 without --cache.";
+    out.gauge("piccolo_cache_active_nodes", help).set(cache.map_or(0, |it| it.active_nodes as u64));
+    let help = "Slots of a cache that were recreated empty here, because their node had failed.";
+    out.counter("piccolo_cache_slots_recreated_total", help)
+        .set(sum(shards, |it| &it.cache_slots_recreated));
 }
 
 fn add_clock_metrics(status: &Status, clocks: &[WrongClock], out: &mut Families) {

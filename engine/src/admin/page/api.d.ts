@@ -30,6 +30,8 @@ interface ClusterReply {
   security_warnings: string[];
   locator?: { key_groups: string[]; single_slot_databases: number[] };
   shared_slot?: { leader: string; keys: number; bytes: number };
+  cache?: { active_nodes: number };
+  growth?: { text: string };
   survival?: { node: { text: string }; zone: { text: string } | null; worker?: { text: string } };
   cluster: string | null;
   seen_by: string;

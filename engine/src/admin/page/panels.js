@@ -45,16 +45,18 @@ function drawHealth({ cluster, health }) {
     const reason = HOME_REASONS.get(cluster.home.reason) ?? "that saves round trips";
     texts.push(`Leaders are gathered on ${cluster.home.node}, because ${reason}.`);
   }
-  drawVerdict(health.state, health.state === "OK" ? ["All is well.", ...texts] : texts);
+  const summary = cluster.copies === 2 ? "Every key is served." : "All is well.";
+  drawVerdict(health.state, health.state === "OK" ? [summary, ...texts] : texts);
   const id = cluster.cluster?.slice(0, 8) ?? "not found yet";
-  show("origin", `Cluster ${id}, as ${cluster.seen_by} sees it`);
+  show("origin", `${cluster.cache ? "Cache" : "Cluster"} ${id}, as ${cluster.seen_by} sees it`);
   const losses = Object.entries(cluster.survival ?? {}).flatMap(([kind, loss]) =>
     loss ? [`Survives a ${kind}'s loss: ${loss.text}.`] : []);
-  show("survival", losses.join(" "));
+  const growth = cluster.growth ? [`Capacity: ${cluster.growth.text}.`] : [];
+  show("survival", [...losses, ...growth].join(" "));
 }
 
 /** @type {(seen: Survey, samples: Sample[]) => void} */
-function drawLoad({ cluster: { nodes, copies, moves }, members }, samples) {
+function drawLoad({ cluster: { nodes, copies, moves, cache }, members }, samples) {
   const totals = {
     "Nodes up": `${nodes.length} of ${members.length}`,
     "Operations/s": count(latestOf(samples).rate),
@@ -62,7 +64,7 @@ function drawLoad({ cluster: { nodes, copies, moves }, members }, samples) {
     // Nodes report at different times, so a migrating slot may be counted twice or not at all.
     [moves.slots_left ? "Keys (approx.)" : "Keys"]: count(sum(nodes, (node) => node.keys)),
     "Memory": bytes(sum(nodes, (node) => node.memory_used_bytes)),
-    "Target replicas": count(copies),
+    [cache ? "Active cache nodes" : "Target replicas"]: count(cache?.active_nodes ?? copies),
   };
   show("totals", Object.entries(totals).map((one) => html("div", { class: "card" }, fact(one))));
   show("rate", chart(samples, { rate: "\u2014 all nodes:" }, count));

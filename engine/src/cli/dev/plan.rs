@@ -14,6 +14,9 @@ use super::{DevFlags, node};
 /// The program that serves REST.
 pub(super) const REST_GATEWAY_PROGRAM: &str = "cerializer";
 
+/// The `--max-memory` of a cache node, which would never evict without one.
+pub(super) const CACHE_MEMORY: &str = "100m";
+
 /// A process to start.
 #[derive(Debug)]
 pub(super) struct ProcessPlan {
@@ -28,6 +31,7 @@ pub(super) struct ProcessPlan {
 pub(super) struct CommandLineBuilder {
     pub(super) flags: DevFlags,
     pub(super) transport: Transport,
+    pub(super) is_cache: bool,
     /// The path of the running `piccolo` executable. Looked up once: the kernel no longer names a
     /// file that a build has replaced.
     pub(super) program: PathBuf,
@@ -40,7 +44,13 @@ impl CommandLineBuilder {
         let program = std::env::current_exe()
             .map_err(|error| CliError::System { what: "find this program", error })?;
         let program_as_typed_in_shell = program_name_for_shell(&program);
-        Ok(Self { flags, transport: Transport::default(), program, program_as_typed_in_shell })
+        Ok(Self {
+            flags,
+            transport: Transport::default(),
+            is_cache: false,
+            program,
+            program_as_typed_in_shell,
+        })
     }
 
     /// The process for the node of that index, with unthrottled rebalancing. Without `seeds` it
@@ -102,6 +112,9 @@ impl CommandLineBuilder {
             arguments.push("--create".into());
         } else {
             set("--join", with_commas(seeds.iter().copied()));
+        }
+        if self.is_cache {
+            arguments.extend(["--cache", "--max-memory", CACHE_MEMORY].map(OsString::from));
         }
         if let Some(path) = self.node_data_directory(index) {
             let path = std::path::absolute(&path).unwrap_or(path);

@@ -283,6 +283,7 @@ impl<'a> Supervisor<'a> {
                 self.print(&text::describe_crash_effect(
                     &self.cluster.node_names_where(Node::is_up),
                     &down,
+                    self.cluster.planner.is_cache,
                 ));
             }
         }

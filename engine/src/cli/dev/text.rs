@@ -6,6 +6,7 @@ use std::io::{IsTerminal, stdin, stdout};
 use piccolo_text::plural::{count_phrase, join_names, names_phrase};
 
 use super::node::{self, Node, State};
+use super::plan::CACHE_MEMORY;
 use super::ports::Ports;
 use super::{Cluster, NODES_MAX};
 
@@ -41,9 +42,17 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
     }
     let admin_line = |command| cluster.planner.admin_command_line(command, first.admin());
     put!(text, "  {}", admin_line("status"));
-    put!(text, "To make it a cache that evicts, set a memory limit for all nodes:");
-    put!(text, "  {}", admin_line("config set max-memory 100m"));
-    put!(text, "  {}", admin_line("config set evict allkeys-lru"));
+    if cluster.planner.is_cache {
+        put!(
+            text,
+            "This is a cache, and each node evicts at {CACHE_MEMORY}. To change that limit:"
+        );
+        put!(text, "  {}", admin_line("config set max-memory 1g"));
+    } else {
+        put!(text, "For a cache, use `dev --cache`. To evict in this cluster, set a memory limit:");
+        put!(text, "  {}", admin_line("config set max-memory 100m"));
+        put!(text, "  {}", admin_line("config set evict allkeys-lru"));
+    }
     if let Some(path) = &cluster.planner.flags.data_dir {
         let path = piccolo_program::text::escaped(&path.to_string_lossy());
         put!(text, "Keys are kept in {path}; every node with a subdirectory there is started.");
@@ -132,12 +141,16 @@ pub(super) fn how_to_restart(cluster: &Cluster, node: &Node) -> String {
 
 /// What a crash means for the keys. `down` are the members that are expected back, the crashed
 /// one included.
-pub(super) fn describe_crash_effect(up: &[String], down: &[String]) -> String {
+pub(super) fn describe_crash_effect(up: &[String], down: &[String], is_cache: bool) -> String {
     let (survivors, absent) = (join_names(up), names_phrase(down, "is", "are"));
     match (up.len(), down.len()) {
         (1, 0..=1) => format!(
             "Two nodes have no failover, since {survivors} cannot tell a crash from a partition: \
              the slots that the other node led are unavailable until it is restarted."
+        ),
+        _ if is_cache => format!(
+            "Its keys are lost. Its slots continue empty on {survivors}, if more than half of the \
+             active nodes remain."
         ),
         (1, _) => format!(
             "Quorum is lost: only {survivors} is up. Slots without a quorum answer CLUSTERDOWN \
@@ -173,7 +186,8 @@ mod tests {
     #[test]
     fn a_failover_is_promised_only_where_there_is_a_quorum() {
         let names: Vec<String> = (0..5).map(node::name).collect();
-        let message = |up: usize, all: usize| describe_crash_effect(&names[..up], &names[up..all]);
+        let message =
+            |up: usize, all: usize| describe_crash_effect(&names[..up], &names[up..all], false);
         assert_eq!(message(2, 3), "node-1 and node-2 take over its slots.");
         assert!(message(1, 2).starts_with("Two nodes have no failover"));
         assert!(message(1, 3).starts_with("Quorum is lost: only node-1 is up."));

@@ -1,4 +1,5 @@
 use piccolo_admin_api::Status;
+use piccolo_admin_api::cache::CacheStatus;
 use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::status::{
     BootstrapStatus, DiskState, DiskStatus, LinkDown, MemberState, MovesHealth, WholeDatabase,
@@ -6,7 +7,8 @@ use piccolo_admin_api::status::{
 use piccolo_cli::Output;
 use piccolo_cli::status::{StatusFlags, run};
 
-use super::{healthy, node, query_flags};
+use super::{changing_node, healthy, node, query_flags, shown, unreplicated};
+use crate::admin::Diagnostics;
 
 /// The exit code and the text.
 fn run_status(status: Status, output: Output, check: bool, colored: bool) -> (u8, String) {
@@ -25,7 +27,7 @@ fn status_text(status: Status) -> String {
 #[test]
 fn each_state_has_its_word_and_its_exit_code() {
     let check = |change: fn(&mut Status), code, beginning: &str| {
-        let mut status = healthy();
+        let mut status = unreplicated();
         change(&mut status);
         let (got, text) = run_status(status, Output::Table, true, false);
         assert!(got == code && text.starts_with(beginning), "{got} {text}");
@@ -48,7 +50,7 @@ fn each_state_has_its_word_and_its_exit_code() {
     let last = |s: &mut Status| {
         s.members.remove(0);
         s.nodes.remove(0);
-        s.nodes[0].slots_short_of_copies = 16384;
+        (s.copies, s.nodes[0].slots_short_of_copies) = (2, 16384);
         s.founding = Some(BootstrapStatus { expected: 3, found: Vec::new() });
     };
     check(
@@ -85,7 +87,7 @@ fn a_few_migrating_slots_are_not_degraded() {
 
 #[test]
 fn on_a_terminal_the_state_has_a_color() {
-    let (_, text) = run_status(healthy(), Output::Table, false, true);
+    let (_, text) = run_status(unreplicated(), Output::Table, false, true);
     assert!(text.starts_with("\x1b[1;32mOK\x1b[0m: all is well\n"), "{text}");
 }
 
@@ -93,12 +95,15 @@ fn on_a_terminal_the_state_has_a_color() {
 fn a_cluster_that_is_well_fits_on_one_screen() {
     assert_eq!(
         status_text(healthy()),
-        "OK: all is well\n\n\
+        "OK: every key is served, but two replicas have no failover: after a crash, slots fail \
+         until that node returns or is removed; use 3 replicas, or --cache for a cache\n\n\
          cluster  c1, as anna sees it\n\
          members  2 alive\n\
          slots    16384 of 16384 led\n\
          replicas 2 configured\n\
          survives a node's loss: no, slots would have no majority without anna\n\
+         capacity for about 36 % more data, add 2 nodes; up to 2 nodes add no room, since each \
+         holds every key\n\
          moves    none in progress\n\n\
          NODE  STATE  READY  SLOTS LED  HELD  KEYS LED  HELD  MEMORY   LIMIT\n\
          anna  alive  yes    8192       -     10        -     3.0 MiB  -\n\
@@ -249,8 +254,8 @@ fn migrations_replicas_and_memory_are_shown_in_numbers() {
         "* 1 slot has fewer live replicas than the 3 configured: only 2 nodes are available; \
          add a node, or lower --replicas",
         "* rebalancing is paused until `piccolo moves resume --admin ADDR`",
-        "DEGRADED: ben uses 100 % of its --max-memory, and refuses writes at 100: raise it, delete \
-         keys, or set --evict",
+        "DEGRADED: ben uses 100 % of its --max-memory, and refuses writes at 100: raise it, add \
+         nodes (see \"capacity\"), delete keys, or set --evict",
         "moves    10 of 40 slots moved, 5.0 MiB sent; paused (`piccolo moves resume`)",
     ] {
         assert!(text.lines().any(|other| other == line), "no {line:?} in {text}");
@@ -328,4 +333,46 @@ fn a_hundred_nodes_fit_on_one_screen_with_problems_first() {
     }
     let rows: Vec<_> = text.lines().skip_while(|line| !line.starts_with("NODE")).collect();
     assert!(rows[1].starts_with("db92 ") && rows[9].starts_with("db50 "), "{text}");
+}
+
+fn cache_text(status: Status, active_nodes: usize, awaited: &[&str]) -> String {
+    let (address, _handle, _requests, view) = changing_node(status);
+    let awaited = awaited.iter().map(ToString::to_string).collect();
+    let cache = Some(CacheStatus { active_nodes, is_active: true, has_lease: true, awaited });
+    view.publish_diagnostics(Diagnostics { cache, ..Diagnostics::default() });
+    let flags = StatusFlags { ask: query_flags(&address, Output::Table), check: false };
+    shown(|out| run(&flags, false, out).map(drop))
+}
+
+#[test]
+fn a_cache_is_well_with_three_nodes_and_memory_limits() {
+    let mut status = unreplicated();
+    let text = cache_text(status.clone(), 2, &[]);
+    assert!(text.contains("\n* failover needs three nodes, and this cache has 2"), "{text}");
+    assert!(text.contains("\n* anna and ben have no memory limit"), "{text}");
+    for node in &mut status.nodes {
+        (node.memory_limit_bytes, node.evicts) = (node.memory_used_bytes, true);
+    }
+    let text = cache_text(status, 3, &[]);
+    assert!(text.starts_with("OK: all is well\n"), "{text}");
+    assert!(text.contains("\ncache    3 active nodes, with one replica"), "{text}");
+}
+
+#[test]
+fn the_advice_about_a_dead_node_of_a_cache_depends_on_whether_it_is_awaited() {
+    let mut status = unreplicated();
+    status.members[1].state = MemberState::Dead;
+    for (leader, awaited, first_line) in [
+        (
+            "ben",
+            &["ben"][..],
+            "DOWN: 16384 slots are not served: no slot can fail over without ben",
+        ),
+        ("ben", &[], "DOWN: 16384 slots are not served: the cache recreates"),
+        ("anna", &[], "DEGRADED: ben is dead, so the cache has less memory"),
+    ] {
+        status.slots[0].leader = Some(leader.into());
+        let text = cache_text(status.clone(), 3, awaited);
+        assert!(text.starts_with(first_line) && !text.contains("recover"), "{text}");
+    }
 }

@@ -2,11 +2,11 @@ use piccolo_admin_api::status::NodeLoad;
 use piccolo_cli::Output;
 use piccolo_cli::top::{TopFlags, run};
 
-use super::{healthy, node, query_flags, shown};
+use super::{node, query_flags, shown, unreplicated};
 
 #[test]
 fn each_node_has_a_line_whether_it_reports_its_load_or_not() {
-    let mut status = healthy();
+    let mut status = unreplicated();
     let load =
         NodeLoad { commands_per_second: 900, p50_micros: 40, p99_micros: 2500, connections: 7 };
     status.nodes[0].load = Some(load);

@@ -1,5 +1,5 @@
-//! Rate-limited warnings about gossip datagrams that fail authentication. Usually the sender is a
-//! node with another cluster key, or this node has the wrong key.
+//! Rate-limited warnings about gossip datagrams from a node that does not match this one: it has
+//! another cluster key, or no protocol version in common.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ pub(super) struct LocalKeyAndClusterState {
 }
 
 impl AuthWarnings {
-    /// The warning to log for a dropped datagram, if the cause may be a key mismatch. Records the
+    /// The warning to log for a dropped datagram, if the cause may be a mismatch. Records the
     /// sender: each gets one warning a minute, and those beyond `LOGGED_SENDERS_MAX` share one.
     pub(super) fn warning_for(
         &mut self,
@@ -40,7 +40,7 @@ impl AuthWarnings {
         reject: &Reject,
         own_state: LocalKeyAndClusterState,
     ) -> Option<String> {
-        let text = key_mismatch_warning(from, reject, own_state)?;
+        let text = mismatch_warning(from, reject, own_state)?;
         let is_old = |&mut (_, at): &mut (_, Moment)| now.since(at) >= log_limiter::LOG_INTERVAL;
         while self.logged_senders.pop_front_if(is_old).is_some() {}
         if self.logged_senders.iter().any(|&(known, _)| is_same_sender(known, from)) {
@@ -65,8 +65,8 @@ fn is_same_sender(one: SocketAddr, other: SocketAddr) -> bool {
     one.ip() == other.ip() && (!one.ip().is_loopback() || one.port() == other.port())
 }
 
-/// The warning for a rejected datagram; `None` unless the cause may be a key mismatch.
-fn key_mismatch_warning(
+/// The warning for a rejected datagram; `None` unless the cause may be a mismatch.
+fn mismatch_warning(
     from: SocketAddr,
     reject: &Reject,
     LocalKeyAndClusterState { has_key, in_cluster }: LocalKeyAndClusterState,
@@ -85,6 +85,7 @@ fn key_mismatch_warning(
             "gossip from {from} cannot be read, and this node has no cluster yet: if the other \
              nodes have a --cluster-key, give this node the same file"
         )),
+        Reject::Version { .. } => Some(format!("gossip from {from} is ignored, since {reject}")),
         _ => None,
     }
 }

@@ -129,9 +129,11 @@ impl StatusPublisher {
             local_reads_obstacle: node.local_reads_obstacle(),
             home: node.home_node(),
             held: node.held_replicas(),
+            missing: node.missing_replicas(),
             locator: node.locator().cloned(),
             service,
             shared_slot: admin_status::shared_slot(node),
+            cache: node.cache_status(),
         });
         self.view.publish(status);
     }

@@ -96,6 +96,13 @@ impl SlotTable {
         }
     }
 
+    /// Prefetches the first entries that [`Self::scan_mut`] visits from hash `from` on.
+    pub(crate) fn prefetch_scan(&self, from: u64) {
+        let part = self.parts.part(from);
+        let position = part.home_bucket_of_hash(from);
+        part.prefetch_entries(position..position + PREFETCH_BUCKETS);
+    }
+
     /// Visits the entries in hash order, starting at hash `from`, until the callback returns false.
     /// A few more entries may be visited after that. Returns the hash to resume from; `None` at the
     /// end. `group` is a scratch buffer.

@@ -80,7 +80,7 @@ impl RingTracker {
             };
             ring.replication_factor =
                 ring.replication_factor.max(usize::from(member.copies).min(VOTERS_MAX));
-            ring.restarting.extend(restarting.then_some(id));
+            ring.restarting.extend((restarting || state.is_inactive(id)).then_some(id));
             ring.candidates.push(Candidate {
                 name: member.name.clone(),
                 id,
@@ -121,7 +121,7 @@ pub(super) struct RingMembers {
     pub(super) candidates: Vec<Candidate>,
     /// The workers by which replicas are placed.
     pub(super) workers: Workers,
-    /// Members that are stopping, or have stopped, for a restart.
+    /// Members that are stopping, or have stopped, for a restart. In a cache, also inactive nodes.
     restarting: BTreeSet<NodeId>,
     /// The replication factor: the highest that any of the members requests.
     pub(super) replication_factor: usize,
@@ -158,6 +158,8 @@ fn is_serving(state: &NodeState, member: &Member, now: Moment) -> bool {
             && !state.config.is_dead_past_grace(member, now)
             // A member that died before this node joined is past its grace period, or nearly.
             && (member.state.is_live() || state.member_instances.was_live(member.id))
+            // A cache has replaced an excluded member, so its ring agrees with that of a new node.
+            && (member.state.is_live() || !state.is_inactive(member.id))
             // A dead member may return within its grace period, but a leaving node cannot wait.
             && (!state.is_leaving || member.state.is_live())
 }

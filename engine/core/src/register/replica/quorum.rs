@@ -23,6 +23,23 @@ impl<V: Value> Replica<V> {
         of_majorities.flatten().max(of_all).unwrap_or_default()
     }
 
+    /// The end of the lease from these confirmations. In a cache, half of each list renews
+    /// a lease. The first lease needs a quorum, which may have changed the table during a restart.
+    pub(super) fn lease_end(
+        &self,
+        config: &VoterConfig,
+        now: Moment,
+        of: impl Fn(NodeId) -> Moment,
+    ) -> Moment {
+        let of_quorum = self.quorum_value(config, now, &of);
+        if !self.is_cache || self.confirmed_until == Moment(0) {
+            return of_quorum;
+        }
+        let of_half =
+            |list: &VoterList| self.value_of_count(list, list.len().div_ceil(2), now, &of);
+        of_quorum.max(config.lists().map(of_half).min().flatten().unwrap_or_default())
+    }
+
     /// Whether the nodes that have voted suffice to write a table with `config`.
     pub(super) fn is_write_quorum(
         &self,
@@ -58,19 +75,36 @@ impl<V: Value> Replica<V> {
         now: Moment,
         of: impl Fn(NodeId) -> T,
     ) -> Option<T> {
-        let of_voter = |(name, id): (&String, &VoterId)| {
-            let node = self.voters.members.get(name).map(|member| member.id);
-            node.filter(|node| self.voter_id_of(*node, now) == Some(*id))
-                .map(&of)
-                .unwrap_or_default()
-        };
-        if list.len() != 2 {
+        let of_voter = |voter| self.node_of(voter, now).map(&of).unwrap_or_default();
+        if self.is_cache {
+            self.value_of_count(list, list.len() / 2 + 1, now, &of)
+        } else if list.len() != 2 {
             majority_value(&list.iter().map(of_voter).collect::<Vec<_>>())
         } else if self.decides_for_pair(list, now) {
             list.get_key_value(&self.voters.own_name).map(of_voter)
         } else {
             list.iter().map(of_voter).min()
         }
+    }
+
+    /// The greatest value that `count` voters have reached.
+    fn value_of_count<T: Ord + Copy + Default>(
+        &self,
+        list: &VoterList,
+        count: usize,
+        now: Moment,
+        of: impl Fn(NodeId) -> T,
+    ) -> Option<T> {
+        let of_voter = |voter| self.node_of(voter, now).map(&of).unwrap_or_default();
+        let mut values: Vec<T> = list.iter().map(of_voter).collect();
+        values.sort_unstable();
+        values.get(values.len().checked_sub(count)?).copied()
+    }
+
+    /// The member that votes as this voter.
+    fn node_of(&self, (name, id): (&String, &VoterId), now: Moment) -> Option<NodeId> {
+        let node = self.voters.members.get(name).map(|member| member.id);
+        node.filter(|node| self.voter_id_of(*node, now) == Some(*id))
     }
 
     /// Of two voters, the lowest name that has not stopped decides alone. It must hold a lease to

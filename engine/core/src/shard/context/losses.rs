@@ -36,14 +36,27 @@ pub(crate) enum Loss {
     TakenOver,
     /// This node cannot decode a change or a snapshot chunk.
     Undecodable,
+    /// [`Self::Recreated`] in a cache, which never promised to keep the keys.
+    RecreatedInCache,
+    /// [`Self::TakenOver`] in a cache.
+    TakenOverInCache,
 }
 
 impl Context {
     /// Records a loss in a slot that has `keys` here, for a later warning. Counts it if
     /// acknowledged writes may be missing.
     pub(crate) fn record_loss(&mut self, loss: Loss, slot: Slot, keys: usize) {
+        let loss = match loss {
+            Loss::Recreated if self.is_cache() => Loss::RecreatedInCache,
+            Loss::TakenOver if self.is_cache() => Loss::TakenOverInCache,
+            other => other,
+        };
+        self.counters.cache_slots_recreated += u64::from(loss == Loss::RecreatedInCache);
         self.counters.slots_with_data_loss += match loss {
-            Loss::Recovered | Loss::Undecodable => 0,
+            Loss::Recovered
+            | Loss::Undecodable
+            | Loss::RecreatedInCache
+            | Loss::TakenOverInCache => 0,
             Loss::TakenOver if keys == 0 => 0,
             _ => 1,
         };
@@ -122,9 +135,13 @@ fn warning(shard: u16, loss: Loss, affected: AffectedSlots) -> String {
              after a crash, without a replica that is down. If those nodes crashed together, the \
              writes since their last fsync are missing; --sync always prevents that"
         ),
-        Loss::TakenOver => format!(
+        Loss::RecreatedInCache => format!(
+            "shard {shard}: {slots} {are} recreated empty here, because the cache has lost a node; \
+             reads miss until the keys are written again"
+        ),
+        Loss::TakenOver | Loss::TakenOverInCache => format!(
             "{}shard {shard}: other nodes took over {} while this node was unreachable; {} here",
-            if keys == 0 { "" } else { "DATA LOST: " },
+            if keys == 0 || loss == Loss::TakenOverInCache { "" } else { "DATA LOST: " },
             count_phrase(count, "slot", "slots"),
             count_phrase(keys, "key is dropped", "keys are dropped"),
         ),

@@ -9,13 +9,14 @@ mod commands;
 pub(crate) mod leader;
 pub(crate) mod queries;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use piccolo_command::glob;
 use piccolo_command::pubsub::{TopicKind, directory};
 use piccolo_resp::Reply;
 use piccolo_schema::features::MESSAGING;
-use piccolo_schema::ids::Era;
+use piccolo_schema::ids::{Era, NodeId};
 use piccolo_schema::time::Moment;
 
 use super::blocking::{BlockedClients, EndOfWait};
@@ -25,6 +26,7 @@ use super::pubsub::event_setting::EventSetting;
 use super::pubsub::fan_out::FanOut;
 use super::pubsub::leader::Publication;
 use super::pubsub::publisher::{Origin, Publisher};
+use super::pubsub::resubscription::resubscribe;
 use super::pubsub::subscriptions::{ClientTopics, Subscriptions};
 use super::tracking::Tracking;
 use super::tracking::options::TrackingOptions;
@@ -99,6 +101,8 @@ pub(crate) struct Messaging {
     pub(crate) pushes_held_until: Option<Moment>,
     /// The last tick at which this shard heard from a majority of the nodes, counting its own.
     had_quorum_at: Moment,
+    /// In a cache: the nodes that were unreachable while this shard served without a majority.
+    other_half: BTreeSet<NodeId>,
     /// A MISSED-EVENTS has arrived since the subscribers of notifications were last closed.
     has_missed_events: bool,
     /// When the subscribers of keyspace notifications were last closed for missed events.
@@ -221,18 +225,22 @@ impl Messaging {
         let (now, members) = (io.now(), io.env.context.members.clone());
         let was_paused =
             self.last_tick.replace(now).is_some_and(|last| now.since(last) > PAUSE_MAX);
-        let era_of = |slot| Some(io.slots.routes.get(slot)).filter(|it| it.leader.is_some());
-        let eras: Vec<_> = directory::slots().map(|slot| era_of(slot).map(|it| it.era)).collect();
-        let before = std::mem::replace(&mut self.directory_eras, eras);
-        let has_new_era =
-            before.iter().zip(&self.directory_eras).any(|(was, is)| was.is_some() && was != is);
+        let has_lost_entries = self.check_directory_eras(io);
         let heard =
             io.env.peers.ids().filter(|node| !io.env.peers.liveness.is_silent(*node)).count();
         if 2 * (heard + 1) > members.peers.len() + 1 {
             self.had_quorum_at = now;
         }
-        let is_cut_off = now.since(self.had_quorum_at) > NO_QUORUM_TIME_MAX;
-        if was_paused || has_new_era || is_cut_off || !members.supports(MESSAGING) {
+        let lacks_quorum = now.since(self.had_quorum_at) > NO_QUORUM_TIME_MAX;
+        let has_cache_lease = io.env.context.has_cache_lease();
+        let is_cut_off = lacks_quorum && !has_cache_lease;
+        let may_lack_notice = has_cache_lease && self.has_other_half_exited(io, lacks_quorum);
+        if was_paused
+            || has_lost_entries
+            || may_lack_notice
+            || is_cut_off
+            || !members.supports(MESSAGING)
+        {
             self.close_subscribers(io);
             self.subscriptions.forget_registrations();
         }
@@ -258,6 +266,37 @@ impl Messaging {
         self.fan_out.forget_senders(|node| members.over.contains(&node));
     }
 
+    /// Returns whether the directory may have lost entries. A cache adds them again instead.
+    fn check_directory_eras(&mut self, io: &mut ShardIo<'_>) -> bool {
+        self.directory_eras.resize(directory::SLOT_COUNT.into(), None);
+        let mut has_lost_entries = false;
+        for (slot, known) in directory::slots().zip(&mut self.directory_eras) {
+            let era =
+                Some(io.slots.routes.get(slot)).filter(|it| it.leader.is_some()).map(|it| it.era);
+            if !io.env.context.is_cache() {
+                has_lost_entries |= known.is_some() && *known != era;
+                *known = era;
+            } else if let Some(era) = era.filter(|it| Some(*it) != *known) {
+                let knew_earlier_era = known.replace(era).is_some();
+                if era != Era::FIRST {
+                    io.tasks().spawn(move || resubscribe(slot, era, knew_earlier_era));
+                }
+            }
+        }
+        has_lost_entries
+    }
+
+    /// Both halves of a split cache serve, and report the messages that they have skipped when they
+    /// meet again. Returns whether a node has exited before it could do that.
+    fn has_other_half_exited(&mut self, io: &ShardIo<'_>, lacks_quorum: bool) -> bool {
+        let members = &io.env.context.members;
+        if lacks_quorum {
+            self.other_half.extend(members.nodes.iter().map(|it| it.id));
+        }
+        self.other_half.retain(|node| !io.can_reach(*node));
+        self.other_half.extract_if(.., |node| members.node(*node).is_none()).count() > 0
+    }
+
     /// Sends a message to the subscribers of this shard only.
     pub(crate) fn publish_on_this_shard(&mut self, io: &mut ShardIo<'_>, to: &str, text: &str) {
         let topic = (TopicKind::Channel, to.as_bytes());
@@ -265,7 +304,7 @@ impl Messaging {
     }
 
     /// Cuts off all subscribers of this shard, and queues them to be disconnected.
-    fn close_subscribers(&mut self, io: &mut ShardIo<'_>) {
+    pub(super) fn close_subscribers(&mut self, io: &mut ShardIo<'_>) {
         cut_off(io, self.subscriptions.subscribers.iter().copied(), &mut self.missed);
     }
 

@@ -3,6 +3,7 @@
 //! | part | what it does |
 //! |---|---|
 //! | [`subscriptions`], [`fan_out`] | subscribers, and the messages for them |
+//! | [`resubscription`] | refills a directory slot that a cache has lost |
 //! | [`publisher`], [`deliveries`] | messages on their way to the subscribers' shards |
 //! | [`leader`] | the messages that a slot's changes produce |
 //! | [`counting`] | the numbers of subscribers that scripts need |
@@ -14,4 +15,5 @@ pub(crate) mod event_setting;
 pub(crate) mod fan_out;
 pub(crate) mod leader;
 pub(crate) mod publisher;
+pub(crate) mod resubscription;
 pub(crate) mod subscriptions;

@@ -1,5 +1,7 @@
 //! Scripts and function libraries.
 
+pub(crate) mod code_copy;
+pub(crate) mod code_exchange;
 pub(crate) mod dispatch;
 pub(crate) mod functions;
 pub(crate) mod kill;

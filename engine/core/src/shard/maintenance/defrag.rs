@@ -46,6 +46,10 @@ const PAUSE_TO_ROUND_TIME_RATIO_MIN: u32 = 10;
 /// The pause after any other round, so that the freed memory is returned first.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
+/// The pause after a replica was dropped. Every slot has entries in the same pages, so a round in
+/// the middle of rebalancing would fill pages that soon become sparse again.
+const PAUSE_AFTER_DROPPED_REPLICA: Duration = Duration::from_secs(3);
+
 /// The progress of a shard's defragmentation.
 #[derive(Debug, Default)]
 pub(crate) struct Defrag {
@@ -61,8 +65,10 @@ pub(crate) struct Defrag {
     step_bytes: usize,
     /// No round starts before this time, unless the process grows.
     paused_until: Moment,
-    /// The resident size of the process when the last round ended.
+    /// The resident size of the process when the last pause began.
     last_resident_bytes: u64,
+    /// The shard's active and inactive replicas at the last check.
+    replica_count: u64,
 }
 
 impl Defrag {
@@ -77,6 +83,13 @@ impl Defrag {
     pub(crate) fn start_if_fragmented(&mut self, context: &Context) {
         let resident = resident_bytes(context);
         self.step_bytes = step_bytes(context.shared.iter().map(in_use_bytes).sum(), resident);
+        let replica_count = context.report.replicas + context.report.inactive_replicas;
+        if replica_count < std::mem::replace(&mut self.replica_count, replica_count) {
+            if self.paused_until <= context.now.moment {
+                self.last_resident_bytes = resident;
+            }
+            self.paused_until = context.now.moment + PAUSE_AFTER_DROPPED_REPLICA;
+        }
         let grows =
             resident > self.last_resident_bytes + self.last_resident_bytes / FRAGMENTATION_DIVISOR;
         let is_paused = context.now.moment < self.paused_until && !grows;
@@ -133,6 +146,7 @@ fn step_bytes(held: u64, resident: u64) -> usize {
 /// buffers grow by doubling.
 fn in_use_bytes(shared: &SharedCounters) -> u64 {
     shared.bytes.get()
+        + shared.state.memory.inactive_bytes.get()
         + shared.clients_bytes.get()
         + 2 * shared.wal.recent_peak_unsynced_bytes.get()
 }
@@ -161,6 +175,26 @@ mod tests {
         shard.set_now(Now { moment: moment + TICK_INTERVAL, wall });
         shard.turn();
         shard.maintenance.defrag.next_step_at != Moment::NEVER
+    }
+
+    #[test]
+    fn no_round_starts_while_replicas_are_dropped_unless_the_process_grows() {
+        for growth in [0, PROCESS_OVERHEAD_BYTES] {
+            let mut shard = leader(Now::default());
+            let (mut defrag, context) = (Defrag::new(), &mut shard.env.context);
+            context.own_shared_counters().bytes.set(1 << 20);
+            let mut starts = |replicas, resident| {
+                context.now.moment = context.now.moment + 2 * SHORT_PAUSE;
+                context.report.replicas = replicas;
+                context.own_shared_counters().info().process.resident_bytes.set(resident);
+                defrag.start_if_fragmented(context);
+                defrag.next_step_at != Moment::NEVER
+            };
+            let resident = 2 * PROCESS_OVERHEAD_BYTES;
+            assert!(!starts(9, 0) && !starts(8, resident) && !starts(7, resident));
+            assert_eq!(starts(7, resident + growth), growth > 0);
+            assert!(starts(7, resident));
+        }
     }
 
     #[test]

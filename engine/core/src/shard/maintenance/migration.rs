@@ -10,7 +10,9 @@ mod diff;
 mod handovers;
 mod leave_order;
 mod queue;
+mod remaining;
 mod snapshots;
+mod window;
 
 use std::time::Duration;
 
@@ -150,12 +152,13 @@ impl Migrations {
             let slot = self.in_progress[index];
             if !self.advance_slot(slots, env, slot) {
                 self.in_progress.swap_remove(index);
-                env.context.counters.migrations_completed += 1;
+                let step = slots.next_migration_step(env, slot);
+                self.queue.remaining.update(slots, env, slot, step);
                 self.snapshots.forget(slot);
                 self.expedited.remove(slot);
             }
         }
-        self.snapshots.begin_turn();
+        self.snapshots.begin_turn(slots);
         // Rotate the order, so that a large slot does not starve the others.
         let first = self.in_progress.len().min(1);
         self.in_progress.rotate_left(first);
@@ -176,7 +179,9 @@ impl Migrations {
             let Some(slot) = slots.pending_checks.slots_to_check_for_migration.pop() else {
                 return;
             };
-            let step = slots.next_migration_step(env, slot).filter(|step| *step != Step::Settled);
+            let step = slots.next_migration_step(env, slot);
+            self.queue.remaining.update(slots, env, slot, step);
+            let step = step.filter(|step| *step != Step::Settled);
             let Some(step) = step.filter(|_| !self.in_progress.contains(&slot)) else { continue };
             if self.is_blocked(slots, env, slot, step) {
                 self.queue.slots_awaiting_unreachable_node.push(slot);
@@ -227,6 +232,12 @@ impl Migrations {
         if !self.queue.has_startable_migration() {
             return;
         }
+        if env.context.target.placement.replicas() == 1
+            && slots.is_stopping_without_disk(&env.context)
+        {
+            // The keys that are still here at the end of `--drain` are lost.
+            self.queue.step_throttle.refill();
+        }
         let rate_limited =
             || self.in_progress.iter().filter(|slot| !self.expedited.contains(**slot));
         let urgent = rate_limited().filter(|slot| is_urgent(slots, env, **slot)).count();
@@ -265,7 +276,10 @@ impl Migrations {
                     return true;
                 }
                 Step::Learn(node) if !slots.request_admission(env, slot, node) => return true,
-                step => self.take_step(slots, env, slot, step),
+                step => {
+                    self.queue.remaining.update(slots, env, slot, Some(step));
+                    self.take_step(slots, env, slot, step);
+                }
             }
         }
     }

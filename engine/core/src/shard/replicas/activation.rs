@@ -16,6 +16,7 @@ use super::Replicas;
 use super::observer::Observer;
 use crate::lease_grants::LEASE_GRANT;
 use crate::shard::context::Context;
+use crate::shard::context::losses::Loss;
 use crate::shard::env::ShardEnv;
 
 const DEFERRED_TTLS_WARNING: &str = "the data directory has TTLs that end in the years 5455 to \
@@ -162,6 +163,17 @@ impl<O: Observer> Replicas<O> {
         self.run_effect(env, slot_index, Effect::Serves);
         self.update_replica_state(env, slot_index);
         O::on_commit(self, slot_index);
+    }
+
+    /// Discards any local replica, creates the slot empty in an era after `era` and after that of
+    /// its route, and records the loss.
+    pub(crate) fn recreate_empty(&mut self, env: &mut ShardEnv, slot: Slot, era: Era) {
+        if self.group(slot).is_some() {
+            self.discard_replica(env, self.slot_index(slot));
+        }
+        let route = self.routes.get(slot);
+        env.context.record_loss(Loss::Recreated, slot, 0);
+        self.create_slot(env, slot, Some((era.max(route.era), route.term)));
     }
 
     /// Makes the replica at `slot_index` the leader and only voter of a new era, with its current

@@ -119,7 +119,7 @@ impl<O: Observer> Replicas<O> {
 
     /// Whether this node has no disk, and is stopping. A stop during a leave shows only in
     /// `is_about_to_depart`, since the node is off the ring already.
-    fn is_stopping_without_disk(&self, context: &Context) -> bool {
+    pub(crate) fn is_stopping_without_disk(&self, context: &Context) -> bool {
         let Context { members, target, me, .. } = context;
         target.leaving
             && self.feed.disk.is_none()

@@ -50,6 +50,9 @@ pub(crate) struct ChangeFeed {
     /// Set while keyspace notifications are on.
     event_classes: Option<EventClasses>,
     listeners: Vec<Box<dyn ChangeListener>>,
+    /// The node of a cache may not serve now. This counts as a consumer, so that the fast path
+    /// tests only one flag.
+    pub(super) lacks_cache_lease: bool,
     has_consumers: bool,
 }
 
@@ -71,11 +74,14 @@ impl ChangeFeed {
         self.event_classes.is_some_and(|it| writes || it.contains(b'm') || has_expired_keys())
     }
 
-    /// Whether the state of the disk allows a command to take the fast path.
+    /// Whether the disk, or the lease of a cache, allows a command to take the fast path.
     #[inline]
     pub(crate) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
         !self.has_consumers
-            || self.disk.as_ref().is_none_or(|disk| disk.allows_fast_path(slot, writes))
+            || self
+                .disk
+                .as_ref()
+                .map_or(!self.lacks_cache_lease, |disk| disk.allows_fast_path(slot, writes))
     }
 
     /// Whether a request must wait for the disk (backpressure) before it is executed.
@@ -183,6 +189,7 @@ impl<O: Observer> Replicas<O> {
     pub(crate) fn update_has_consumers(&mut self) {
         self.feed.has_consumers = self.observers.wants_changes()
             || self.feed.disk.is_some()
+            || self.feed.lacks_cache_lease
             || self.feed.event_classes.is_some()
             || !self.feed.listeners.is_empty();
     }

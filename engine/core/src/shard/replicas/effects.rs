@@ -358,11 +358,12 @@ impl<O: Observer> Replicas<O> {
         let staged =
             std::mem::take(&mut self.local_slots[slot_index].transition_state().staged_snapshot);
         let version = self.group(slot).map_or(Version::ZERO, Group::last);
+        let is_learner = !self.group(slot).is_some_and(Group::has_vote);
         if let Some(disk) = &mut self.feed.disk {
             self.lazy_free
                 .tables
                 .extend(disk.inactive_replicas.take(slot).map(|inactive| inactive.table));
-            disk.on_follower_snapshot(slot, &staged);
+            disk.on_follower_snapshot(slot, &staged, is_learner);
             require_format_for_tables(&mut disk.wal, &staged, &context.hasher);
             if slot == libraries::slot() && libraries::has_libraries(&staged, &context.hasher) {
                 disk.wal.require_libraries_format();

@@ -41,7 +41,7 @@ const LIMIT_MARGIN_DIVISOR: usize = 64;
 const URGENT_EXCESS_DIVISOR: usize = 16;
 
 /// The same excess as a percentage of the limit, in which peers report it.
-const URGENT_ABOVE_PERCENT: u32 = 100 + 100 / URGENT_EXCESS_DIVISOR as u32;
+pub(crate) const URGENT_ABOVE_PERCENT: u32 = 100 + 100 / URGENT_EXCESS_DIVISOR as u32;
 
 /// A node that was full counts as full until it is down to this percentage of its limit.
 pub(crate) const STAYS_FULL_ABOVE_PERCENT: u64 = 98;
@@ -234,7 +234,7 @@ impl Eviction {
     fn retry_if_grown(&mut self, context: &Context) {
         let has_grown =
             self.grown_bytes_at_failed_search.is_some() && !self.has_run_out_of_victims(context);
-        if has_grown && (context.is_full() || !context.members.full.is_empty()) {
+        if has_grown && (context.is_full() || has_full_peer(context)) {
             self.restart_search();
         }
     }
@@ -245,7 +245,7 @@ impl Eviction {
         let Some(rounds_max) = balance::clock_hand_round_limit(context) else { return false };
         self.clock_hand_round_count = self.clock_hand_round_count.min(rounds_max);
         self.clock_hand_round_count == rounds_max
-            && context.members.full.is_empty()
+            && !has_full_peer(context)
             && !self.is_urgent(context)
     }
 
@@ -278,7 +278,7 @@ impl Eviction {
         );
         let bytes =
             if context.node_bytes() > eviction_threshold { context.measure_memory() } else { 0 };
-        if bytes <= eviction_threshold && context.members.full.is_empty() {
+        if bytes <= eviction_threshold && !has_full_peer(context) {
             self.evict_above_grown_bytes = None;
             self.restart_search();
             return 0;
@@ -295,7 +295,9 @@ impl Eviction {
         let (led, all) = (tally.led() as u128, (tally.led() + tally.followed()) as u128);
         // Leaders without this feature never evict, and would fill all the memory freed here.
         let all_evict = context.members.supports(EVICTS_FOR_FOLLOWERS);
-        let due = led == all || all_evict && context.now.moment >= self.evict_own_share_at;
+        let due = led == all
+            || !evicts_for_peers(context)
+            || all_evict && context.now.moment >= self.evict_own_share_at;
         if due
             && (bytes > limit
                 || bytes > eviction_threshold
@@ -312,7 +314,11 @@ impl Eviction {
             // After a lowered limit the other leaders have much to evict, and need more time.
             self.evict_own_share_at = (context.now.moment + EVICT_SHARE_INTERVAL)
                 .max(self.ignores_peers_until.unwrap_or_default());
-        } else if due && led < all && bytes > eviction_threshold && has_more_than_its_share(context)
+        } else if due
+            && led < all
+            && evicts_for_peers(context)
+            && bytes > eviction_threshold
+            && has_more_than_its_share(context)
         {
             self.lower_growth_threshold(
                 grown,
@@ -323,7 +329,7 @@ impl Eviction {
         let due_bytes = self
             .evict_above_grown_bytes
             .map_or(0, |growth_threshold| bytes_grown_past_threshold(grown, growth_threshold));
-        if context.shards > 1 && context.members.full.is_empty() {
+        if context.shards > 1 && !has_full_peer(context) {
             // Siblings may have evicted for this shard's growth while it slept or searched.
             due_bytes.min(bytes - eviction_threshold + limit / LIMIT_MARGIN_DIVISOR)
         } else {
@@ -355,7 +361,10 @@ impl Eviction {
         local_slots: &[LocalSlot],
         before: &Members,
     ) {
-        if before.full == context.members.full || !context.memory.policy.evicts() {
+        if before.full == context.members.full
+            || !context.memory.policy.evicts()
+            || !evicts_for_peers(context)
+        {
             return;
         }
         let fullest = context.members.full.values().copied().max().unwrap_or(0);
@@ -456,6 +465,19 @@ pub(crate) fn exceeds_limit_by(context: &Context, bytes: usize) -> bool {
         || members.full.values().any(|percent| *percent as usize > percent_max())
 }
 
+/// Whether leaders evict for full followers. With one replica, only a migrating slot has a
+/// follower, and those few slots would lose all their keys, however popular.
+pub(crate) fn evicts_for_peers(context: &Context) -> bool {
+    let placement = &context.target.placement;
+    placement.replicas() > 1 || placement.candidates().is_empty()
+}
+
+/// Whether this shard may have to evict for another node.
+#[inline]
+fn has_full_peer(context: &Context) -> bool {
+    !context.members.full.is_empty() && evicts_for_peers(context)
+}
+
 /// Bytes by which the wrapping counter `grown` exceeds `growth_threshold`.
 fn bytes_grown_past_threshold(grown: usize, growth_threshold: usize) -> usize {
     usize::try_from(grown.wrapping_sub(growth_threshold).cast_signed()).unwrap_or(0)
@@ -484,7 +506,7 @@ fn has_more_than_its_share(context: &Context) -> bool {
 fn frees_needed_memory(context: &Context, local_slot: &LocalSlot) -> bool {
     let full = &context.members.full;
     let has_full_voter = |group: &Group| {
-        !full.is_empty() && group.config().voters.iter().any(|id| full.contains_key(id))
+        has_full_peer(context) && group.config().voters.iter().any(|id| full.contains_key(id))
     };
     let is_short_here = context.node_bytes() > eviction_threshold(context);
     let group = local_slot.group.as_ref().filter(|_| !local_slot.table.is_empty());

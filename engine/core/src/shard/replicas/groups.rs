@@ -76,6 +76,8 @@ impl<O: Observer> Replicas<O> {
     ) {
         let slot = message.slot;
         match message.body {
+            // In a cache, a slot must not pass to or from a node that the search for it omits.
+            _ if env.context.is_inactive(from) || env.context.is_inactive(env.context.me) => {}
             _ if self.diff_applications.contains(slot) => {
                 self.diff_applications.defer(from, message.take());
             }
@@ -190,6 +192,8 @@ impl<O: Observer> Replicas<O> {
         if leads != counted {
             if !leads {
                 self.drop_locks(slot_index);
+                let until = env.context.is_cache().then_some((slot, env.context.now.moment));
+                self.lost_slot_search.led_until.extend(until);
             }
             self.observers.on_leadership_change(slot);
             env.context.counters.entry_and_byte_totals.set_leadership(

@@ -40,6 +40,9 @@ impl<O: Observer> Replicas<O> {
     /// The `wanted` slots whose tables here have every acknowledged write, and no change that could
     /// still be lost.
     pub(crate) fn readable_slots(&mut self, context: &Context, wanted: &SlotSet) -> SlotSet {
+        if self.feed.lacks_cache_lease {
+            return SlotSet::default();
+        }
         let Self { sweep_cache, local_slots, partition, feed, locked_slots, .. } = self;
         let SweepCache { settled, grants, occupied } = &mut **sweep_cache.get_or_insert_default();
         let local_slot = |slot| &local_slots[partition.slot_index(slot)];

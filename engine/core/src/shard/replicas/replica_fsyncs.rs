@@ -7,6 +7,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::message::DiskFault;
 use piccolo_wal::position::SlotState;
+use piccolo_wal::wal_buffer::WalBuffer;
 
 use super::Replicas;
 use super::disk_quorum::needs_own_disk;
@@ -21,6 +22,8 @@ const RUNNING_FSYNCS_MAX: usize = 1 << 17;
 pub(super) struct ReplicaFsyncs {
     /// The requests of this turn.
     requested: SlotSet,
+    /// The requests of learners, which are repeated once their checkpoints are written.
+    awaiting_checkpoint: SlotSet,
     /// What is durable with the block of each sequence number, oldest first.
     running: VecDeque<(u64, Slot, FsyncPoint)>,
 }
@@ -28,6 +31,15 @@ pub(super) struct ReplicaFsyncs {
 impl ReplicaFsyncs {
     pub(super) fn request(&mut self, slot: Slot) {
         self.requested.insert(slot);
+    }
+
+    /// Otherwise a learner's promotion would wait for its leader's next retransmission.
+    fn repeat_for_written_checkpoints(&mut self, wal: &WalBuffer) {
+        if !self.awaiting_checkpoint.is_empty() {
+            self.requested
+                .extend(self.awaiting_checkpoint.iter().filter(|it| !wal.is_unlogged(*it)));
+            self.awaiting_checkpoint.retain(|slot| wal.is_unlogged(slot));
+        }
     }
 }
 
@@ -59,7 +71,12 @@ impl<O: Observer> Replicas<O> {
         let (Some(disk), Some(group)) = (&mut self.feed.disk, &local_slot.group) else { return };
         let is_amid_diff = self.diff_applications.contains(slot);
         disk.wal.log_term(slot, (group.era(), group.term()));
-        if disk.wal.is_unlogged(slot) && (needs_own_disk(env, group) || !group.has_vote()) {
+        let is_queued = disk.wal.is_queued_learner(slot);
+        if is_queued && !group.has_vote() {
+            disk.replica_fsyncs.awaiting_checkpoint.insert(slot);
+        } else if is_queued
+            || disk.wal.is_unlogged(slot) && (needs_own_disk(env, group) || !group.has_vote())
+        {
             disk.wal.prioritize_checkpoint(slot);
             // A full disk writes no checkpoints by itself.
             if disk.wal.fault() == Some(DiskFault::Full)
@@ -93,6 +110,9 @@ impl<O: Observer> Replicas<O> {
 
     /// Tells the replicas what is durable with the blocks up to `synced_block_seq`.
     pub(super) fn finish_replica_fsyncs(&mut self, env: &mut ShardEnv, synced_block_seq: u64) {
+        if let Some(disk) = self.feed.disk.as_deref_mut() {
+            disk.replica_fsyncs.repeat_for_written_checkpoints(&disk.wal);
+        }
         while let Some(disk) = &mut self.feed.disk
             && let Some((_, slot, point)) = disk
                 .replica_fsyncs

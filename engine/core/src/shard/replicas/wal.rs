@@ -35,6 +35,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::peers::Peers;
+use crate::simulation::Path;
 use crate::stats::counters::SharedCounters;
 use crate::stats::disk::WalBufferGauges;
 use compression::CompressionSavings;
@@ -130,7 +131,10 @@ impl WalState {
 
     /// Tells the WAL to expect a snapshot from the slot's leader. If the disk cannot take it, the
     /// slot becomes unlogged.
-    pub(super) fn on_follower_snapshot(&mut self, slot: Slot, table: &Tables) {
+    pub(super) fn on_follower_snapshot(&mut self, slot: Slot, table: &Tables, is_learner: bool) {
+        if is_learner && self.wal.queue_learner_snapshot(slot, table.uncompressed_bytes()) {
+            return Path::QueuedLearnerCheckpoint.count();
+        }
         self.on_follower_change(slot, table, &[], || false);
         self.wal.expect_snapshot(slot, table.uncompressed_bytes());
     }

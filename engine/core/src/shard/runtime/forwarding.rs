@@ -2,6 +2,7 @@
 //! retried after a redirect, and after a node failure if that is safe.
 
 pub(crate) mod direct;
+mod failed_nodes;
 mod follower_reads;
 mod long_replies;
 mod lost_writes;
@@ -414,7 +415,7 @@ impl ShardIo<'_> {
         let is_unreachable = match to {
             Destination::Unknown => true,
             Destination::Peer(node, lane) => !env.peers.can_forward_to(node, lane),
-            Destination::Here | Destination::Sibling(_) => false,
+            Destination::Here | Destination::Sibling(_) => env.context.lacks_cache_lease(),
         };
         let overtakes = forwarder.requests.has_parked(slot)
             || paths.as_ref().is_some_and(|paths| paths.overtakes(slot, seq, (to, fence)));
@@ -519,6 +520,10 @@ impl Clients {
     pub(crate) fn tick_requests(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         if !self.forwarder.requests.is_idle() {
             self.send_parked(slots, env);
+            if env.context.is_cache() && self.forwarder.requests.is_scan_due(env.context.now.moment)
+            {
+                self.forwarder.give_up_on_failed_nodes(&mut self.connections, &slots.routes, env);
+            }
             self.forwarder.time_out_overdue(&mut self.connections, env);
         }
     }

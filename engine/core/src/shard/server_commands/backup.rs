@@ -18,7 +18,6 @@ use piccolo_wal::cluster_backup::message::{
 use super::config;
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::ListenerKind;
-use crate::shard::context::settings::storable;
 use crate::shard::features::backup::coordinator::CutAttempt;
 use crate::shard::features::backup::restore;
 use crate::shard::mesh::error::ClusterError;
@@ -119,7 +118,7 @@ impl ServerCommandCall<'_> {
         let Some((name, value)) = text.split_once('=') else {
             return self.refuse(INVALID_REQUEST_ERROR);
         };
-        let change = match storable::assignment(name, Some(value)) {
+        let change = match self.env.context.users.shared.settings.assignment(name, Some(value)) {
             Ok(assignment) => vec![assignment],
             Err(why) => return self.refuse(&format!("ERR {why}")),
         };

@@ -293,8 +293,8 @@ fn settings(
                 )));
             }
             _ if storable.is_some_and(|name| is_stored(context, args, name)) => {
-                let assignment =
-                    storable::assignment(&given, Some(&String::from_utf8_lossy(value)));
+                let value = String::from_utf8_lossy(value);
+                let assignment = context.users.shared.settings.assignment(&given, Some(&value));
                 stored.push(assignment.map_err(|why| failed(&why))?);
             }
             Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),

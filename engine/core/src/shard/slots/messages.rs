@@ -11,6 +11,7 @@ use crate::shard::features::blocking::leader::peeks::peek_keys;
 use crate::shard::features::blocking::leader::rounds::add_round_request;
 use crate::shard::features::keyspace::leader::sweeps::{count_keys, list_keys, sweep_shard};
 use crate::shard::features::messaging::leader::add_wait_in_slots;
+use crate::shard::features::pubsub::resubscription;
 use crate::shard::features::transactions::leader::locks::renew_all;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use crate::shard::protocol::Kind;
@@ -107,6 +108,15 @@ impl Slots {
             Some(it @ (ShardMessage::RenewRequest(_) | ShardMessage::KillScripts { .. })) => {
                 return self.submissions.add_message(env, it, work.head.source.node, requester);
             }
+            Some(ShardMessage::CacheReport(report)) if led_slot.is_none() => {
+                let (cache, now) = (env.context.cache.as_ref(), env.context.now.moment);
+                let answer =
+                    cache.and_then(|it| it.shared.with_replica(|it| it.on_request(*report, now)));
+                answer.map(|it| ShardMessage::CacheReport(it.into()))
+            }
+            Some(ShardMessage::LostSlots(query)) if led_slot.is_none() => {
+                Some(ShardMessage::LostSlots(self.answer_lost_slots(env, sender.node, query)))
+            }
             Some(ShardMessage::WatchedKeys(keys)) if led_slot.is_none() => {
                 self.receive_watch_records(slot_index, &keys);
                 return self.participants.age_watches_if_over_limit(&mut self.replicas, slot_index);
@@ -140,6 +150,12 @@ impl Slots {
                     env.context.slowlog.served(&Internal::Keys { pattern }.encode());
                 }
                 Some(ShardMessage::Swept(sweep_shard(self, env, &sweep)))
+            }
+            Some(ShardMessage::EndResubscription(era)) => {
+                led_slot.map(|slot| resubscription::end_at_leader(self, env, (slot, era), sender))
+            }
+            Some(ShardMessage::Code(message)) if led_slot.is_none() => {
+                Some(ShardMessage::Code(self.code_copy.handle(message)))
             }
             request => request.and_then(|it| self.answer_message(env, it, led_slot)),
         };

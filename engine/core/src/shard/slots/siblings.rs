@@ -120,7 +120,9 @@ pub(crate) fn run_at_sibling(
         let is_logged = |disk: &WalState| disk.wal.is_seal_scheduled() || !call.command.is_write();
         // Nor must an answer to a standing request.
         let wakes = call.command.is_write() && slots.observers.has_standing_requests_for(call.slot);
+        // An idle sibling has not checked the lease of a cache since the command arrived.
         let ran = led
+            && !requester.lacks_cache_lease()
             && !wakes
             && slots.feed.disk.as_deref().is_none_or(is_logged)
             && slots.replicas.run_fast_path(

@@ -1,6 +1,7 @@
 //! A follower writes a slot that is larger than its WAL buffer, to a disk of a given speed.
 
 mod diffs;
+mod learners;
 mod votes;
 
 use std::collections::VecDeque;
@@ -112,8 +113,12 @@ impl Follower {
     }
 
     fn install_records(&mut self, records: Vec<u8>) {
-        let (last, snapshot, records) = (self.last, self.last.seq, records.into());
         let config = Config { version: 1, voters: vec![LEADER, ME], learners: Vec::new() };
+        self.install_with_config(records, config);
+    }
+
+    fn install_with_config(&mut self, records: Vec<u8>, config: Config) {
+        let (last, snapshot, records) = (self.last, self.last.seq, records.into());
         self.deliver(Body::Open { snapshot, ring: ANY_RING });
         self.deliver(Body::Piece { snapshot, records });
         self.deliver(Body::Close { snapshot, last, committed: last, config });

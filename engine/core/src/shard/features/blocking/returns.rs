@@ -214,7 +214,11 @@ async fn undo(popped: &Popped, id: ReceiptId) {
         }
         let is_safe = now.since(sent_at) < OLD_LEADER_REPEAT_TIME_MAX
             || !with_messaging(|messaging, _| messaging.blocked.returns.has_old_member);
-        if !(is_safe && (is_unknown || cause.is_some_and(Cause::is_temporary_refusal))) {
+        // A cache may have lost the receipt, and a repeat would bring back deleted elements.
+        let may_lack_receipt = is_unknown && with_shard(|shard| shard.env.context.is_cache());
+        if may_lack_receipt
+            || !(is_safe && (is_unknown || cause.is_some_and(Cause::is_temporary_refusal)))
+        {
             break answer;
         }
         wait::until_retry().await;

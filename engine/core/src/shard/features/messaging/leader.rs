@@ -223,7 +223,7 @@ impl StandingRequests {
     }
 
     /// Queues a flush notice for the requests that track these keys, and marks their waiters.
-    fn on_flush(&mut self, keys: RangeInclusive<KeyId>) {
+    pub(crate) fn on_flush(&mut self, keys: RangeInclusive<KeyId>) {
         self.notify(keys.start().0, PrefixNotice::Flush);
         self.waiters.mark_changed(keys.clone());
         for tracker in self.trackers_in(keys).collect::<Vec<_>>() {
@@ -468,7 +468,9 @@ pub(crate) fn tick_standing_requests(replicas: &mut Replicas, env: &ShardEnv, si
         tracked.push(*slot);
     }
     for slot in tracked {
-        if !replicas.local_slots[replicas.partition.slot_index(slot)].may_serve(now, members) {
+        if !replicas.local_slots[replicas.partition.slot_index(slot)].may_serve(now, members)
+            || env.context.lacks_cache_lease()
+        {
             standing.drop_slot(slot);
         }
     }

@@ -247,6 +247,25 @@ impl Subscriptions {
         requests
     }
 
+    /// The requests that add all names of one directory slot again, also the unconfirmed ones.
+    pub(super) fn all_additions(
+        &mut self,
+        shard: ShardAddress,
+        slot: Slot,
+    ) -> Vec<SlotRequest<'static>> {
+        let mut requests = Vec::new();
+        self.serial += 1;
+        for (kind, topics) in TopicKind::ALL.into_iter().zip(&self.topics) {
+            let names =
+                topics.keys().filter(|name| directory_slots_of(kind, name).any(|it| it == slot));
+            for names in names.cloned().collect::<Vec<_>>().chunks(NAMES_PER_REQUEST).map(words) {
+                let request = Internal::Subscribe { shard, serial: self.serial, kind, names };
+                requests.push(request.to(slot, Database::SYSTEM));
+            }
+        }
+        requests
+    }
+
     /// Ends a pending SUBSCRIBE: subscribes the client and confirms each name, or sends the error.
     fn finish_subscribe(&mut self, io: &mut ShardIo<'_>, client: ReplyTo, error: Option<&[u8]>) {
         let Some((kind, names)) = self.pending.remove(&client.connection_id) else { return };

@@ -17,9 +17,8 @@ use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::key_slot::hashtag;
-use piccolo_schema::locator::Locator;
 
-use super::texts::{ScriptSourceOperation, fetch_script_task};
+use super::texts::{ScriptSourceOperation, fetch_script_task, flush_task};
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::moved::CROSS_SLOT;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
@@ -28,7 +27,6 @@ use crate::shard::clients::session::{ListenerKind, Session};
 use crate::shard::context::Context;
 use crate::shard::context::settings::PipelineOrder;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::keyspace::sweep::{Sweep, SweepKind};
 use crate::shard::features::pubsub::leader::ReplyTarget;
 use crate::shard::features::transactions::dispatch as transactions;
 use crate::shard::mesh::shard_request::ShardRequest;
@@ -336,8 +334,7 @@ impl ScriptDispatch<'_> {
         }
         self.slots.scripts.flush_cache();
         self.env.mesh.broadcast(&ShardRequest::ClearScripts);
-        let sweep = Sweep::new(SweepKind::FlushDb, Locator::plain(), Database::SCRIPTS, None);
-        let is_begun = self.begin_task(|| sweep.into_task());
+        let is_begun = self.begin_task(flush_task);
         if let Some(session) =
             self.clients.connections.session(self.call.connection_id).filter(|_| is_begun)
         {

@@ -12,6 +12,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::features::{FUNCTIONS, has};
 use piccolo_schema::ids::{Era, Slot, Term};
 
+use super::code_exchange::CodeExchange;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
@@ -25,6 +26,7 @@ pub(crate) struct LibraryLeases {
     pub(crate) inbox: VecDeque<(ShardAddress, Message)>,
     /// The leases of the last term in which this shard has served the libraries' slot.
     grantor: Option<((Era, Term), Grantor)>,
+    pub(super) exchange: CodeExchange,
 }
 
 impl LibraryLeases {
@@ -58,7 +60,8 @@ impl LibraryLeases {
         )
     }
 
-    /// The grants and revocations to send now. Polls wait while a change is not committed.
+    /// The grants and revocations to send now. Polls wait while a change is not committed, or in a
+    /// cache not copied.
     pub(crate) fn answer_library_polls(
         &mut self,
         replicas: &mut Replicas,
@@ -70,9 +73,12 @@ impl LibraryLeases {
                 replicas.group(slot).map(|it| (it.committed(), it.last()))
             && let Some((term, mut grantor)) = self.grantor.take()
         {
+            let is_cache = env.context.is_cache();
             replicas.mutate_and_replicate(env, replicas.slot_index(slot), |keyspace| {
                 keyspace.select(Database::SYSTEM);
-                if committed == last || stored::changed_at(keyspace) <= committed {
+                let changed_at = stored::changed_at(keyspace);
+                let awaits_copies = is_cache && !self.exchange.is_copied((term.0, changed_at));
+                if (committed == last || changed_at <= committed) && !awaits_copies {
                     let update_from = |version| stored::update_from(keyspace, version);
                     messages = grantor.answer_polls(stored::version(keyspace), now, update_from);
                 }

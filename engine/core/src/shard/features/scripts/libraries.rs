@@ -10,10 +10,11 @@ use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::time::Moment;
 
+use super::code_exchange::lacks_majority;
 use crate::shard::protocol::failure::{Cause, Failure, Reason};
 use crate::shard::protocol::{SlotRequest, encode_command, internal, write_reply};
 use crate::shard::runtime::task::{OnDisconnect, Task};
-use crate::shard::runtime::task_runner::with_clients;
+use crate::shard::runtime::task_runner::{with_clients, with_shard};
 use crate::shard::runtime::{call, task, wait};
 
 pub(crate) use transaction::LibraryTransaction;
@@ -23,6 +24,8 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 
 const CONTENDED_ERROR: &str =
     "TRYAGAIN other clients keep changing the function libraries. Nothing was changed.";
+const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN a cache changes its function libraries only while \
+    most of its nodes are reachable. Nothing was changed; see `piccolo status`.";
 const UNCONFIRMED_ERROR: &str = "UNKNOWN the change of the function libraries was stored, but may \
     not be in effect yet: check with FUNCTION LIST.";
 
@@ -88,6 +91,9 @@ async fn check_libraries(change: &mut Change, scripts: &CrossSlotScripts) -> Res
 
 /// Sends a change, and waits until it is in effect. Returns false if another change came first.
 async fn store(libraries: &SharedCatalog, body: Vec<u8>) -> Result<bool, Failure> {
+    if with_shard(|shard| lacks_majority(shard)) {
+        return Err(Cause::Refused(Reason::Unreachable).with(NO_MAJORITY_ERROR));
+    }
     let answer =
         call::slot(internal::request(stored::slot(), Database::SYSTEM, true, body)).await?;
     if value::integer(&answer).ok_or(Failure::of_command(answer))? != 1 {

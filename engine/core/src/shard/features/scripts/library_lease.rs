@@ -5,6 +5,7 @@ use piccolo_command::function::{Message, stored};
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_schema::features::FUNCTIONS;
 
+use super::code_exchange;
 use crate::shard::clients::Clients;
 use crate::shard::env::ShardEnv;
 use crate::shard::runtime::forwarding::direct::{leader_of, send_unanswered};
@@ -14,6 +15,9 @@ impl Clients {
     /// Lets waiting tasks time out. Runs even if functions are unused, so that a leader knows since
     /// when it has served.
     pub(crate) fn tick_library_lease(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        if env.context.is_cache() && env.context.index == 0 {
+            code_exchange::tick(&mut self.io(slots, env));
+        }
         self.exchange_library_messages(slots, env);
         self.wake_library_waiters();
     }

@@ -1,5 +1,6 @@
 //! Stores and looks up script texts. They are keys in a database of their own, so they are
-//! replicated, migrated and written to the WAL like other keys.
+//! replicated, migrated and written to the WAL like other keys. In a cache, each node also has a
+//! [copy](super::code_copy).
 
 use std::sync::Arc;
 
@@ -8,7 +9,10 @@ use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::locator::Locator;
+use piccolo_schema::shard_message::code::CodeMessage;
 
+use super::code_exchange::{change_scripts, find_script};
+use crate::shard::features::keyspace::sweep::{Sweep, SweepKind};
 use crate::shard::protocol::failure::{Cause, Failure, Reason, cause_of};
 use crate::shard::protocol::{SlotRequest, encode_command};
 use crate::shard::runtime::task::{OnDisconnect, Task};
@@ -52,16 +56,32 @@ impl ScriptSourceOperation {
 /// Fetches a text into the shard's cache, for a command that waits for it. There is no reply.
 pub(crate) fn fetch_script_task(name: ScriptSha) -> Task {
     Task::new(OnDisconnect::Cancel, async move {
-        let answer = call::slot(request(0, &[b"GET", &name.0])).await.unwrap_or_default();
-        if let Some(text) = value::bulk(&answer) {
+        let mut text = find_script(name).await;
+        if text.is_none() {
+            let answer = call::slot(request(0, &[b"GET", &name.0])).await.unwrap_or_default();
+            text = value::bulk(&answer).map(<[u8]>::to_vec);
+        }
+        if let Some(text) = text {
             with_shard(|shard| shard.slots.scripts.cache_script(name, &text.into()));
         }
         Ok(Vec::new())
     })
 }
 
+/// Deletes the texts in all slots and copies.
+pub(super) fn flush_task() -> Task {
+    Task::new(OnDisconnect::Continue, async {
+        change_scripts(|| CodeMessage::FlushScripts(task::now().wall)).await;
+        Sweep::new(SweepKind::FlushDb, Locator::plain(), Database::SCRIPTS, None)
+            .into_task()
+            .run()
+            .await
+    })
+}
+
 /// Stores a text, and tries once more after an unknown outcome.
 async fn store(name: &ScriptSha, text: &[u8]) -> Result<(), Failure> {
+    let is_copied = change_scripts(|| CodeMessage::Script(text.to_vec())).await;
     let set = || SlotRequest { is_write: true, ..request(0, &[b"SETNX", &name.0, text]) };
     let mut answer = call::slot(set()).await;
     if cause_of(&answer) == Some(Cause::Unknown) {
@@ -70,12 +90,20 @@ async fn store(name: &ScriptSha, text: &[u8]) -> Result<(), Failure> {
     match cause_of(&answer) {
         // This node has cached the script, and a full store must not prevent a lock's release.
         Some(Cause::Refused(Reason::Memory | Reason::Disk)) => Ok(()),
+        Some(Cause::Refused(Reason::Unreachable)) if is_copied => Ok(()),
         _ => answer.map(drop),
     }
 }
 
 /// A text whose lookup fails counts as unknown: clients then send it again.
 async fn look_up(scripts: &mut [(bool, Option<ScriptSha>)]) {
+    for script in &mut *scripts {
+        if let Some(name) = script.1
+            && find_script(name).await.is_some()
+        {
+            *script = (true, None);
+        }
+    }
     for (part, (_, name)) in (0..).zip(&*scripts) {
         call::send(name.map(|name| request(part, &[b"EXISTS", &name.0])));
     }

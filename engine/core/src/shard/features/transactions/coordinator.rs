@@ -81,6 +81,8 @@ use time::TimeChoice;
 
 /// How long a transaction is repeated while a slot has no leader. A failover takes less.
 const UNREACHABLE_RETRY_TIME_MAX: Duration = Duration::from_secs(5);
+/// The same in a cache, whose clients do not wait for a failover. A step fails only after this.
+const CACHE_RETRY_TIME_MAX: Duration = Duration::from_millis(150);
 /// How long a transaction is repeated after conflicts and lost locks.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 /// A script that a batch has sent back joins another after a conflict. Otherwise the members of one
@@ -281,8 +283,14 @@ impl Coordinator {
                 }
                 Err(error) => error,
             };
-            earlier.is_guessing_refused |= attempt.is_guessing_refused;
-            let may_retry = self.may_retry(&error, task::now().moment.since(started_at));
+            let stops_guessing = attempt.is_guessing_refused && !earlier.is_guessing_refused;
+            let fails_fast = matches!(error, AttemptError::Unreachable)
+                && !stops_guessing
+                && with_shard(|shard| shard.env.context.is_cache());
+            earlier.is_guessing_refused |= stops_guessing;
+            let elapsed = task::now().moment.since(started_at);
+            let may_retry =
+                self.may_retry(&error, elapsed) && (!fails_fast || elapsed < CACHE_RETRY_TIME_MAX);
             match error {
                 AttemptError::Unknown(failure) => {
                     self.count_outcome(&self.gauges.unknown);
@@ -306,7 +314,7 @@ impl Coordinator {
                 }
                 AttemptError::Lost | AttemptError::Unreachable if may_retry => {
                     self.gauges.lost_lock_retries.add(1);
-                    if attempt.is_guessing_refused {
+                    if attempt.is_guessing_refused || fails_fast {
                         // The next attempt may not need the slot that does not answer.
                         attempt.abort_in_background();
                     } else {

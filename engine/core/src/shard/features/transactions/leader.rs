@@ -9,6 +9,7 @@
 //! | [`execution`] | locks keys, and runs commands without changing the slot |
 //! | [`key_counts`] | what intents add to the key counts of INFO |
 //! | [`locks`], [`pending_writes`] | an attempt's locks and uncommitted writes in a slot |
+//! | [`lost_outcomes`] | in a cache, deletes the keys of an intent whose outcome is lost |
 //! | [`parallel_commit`] | the steps that let a client have its reply before any fsync |
 //! | [`replace`] | calls that may depend on wrong guesses, and their rollback |
 //! | [`stored`] | intents and decisions in the system database, and how a new leader uses them |
@@ -21,6 +22,7 @@ mod delayed_answers;
 pub(super) mod execution;
 pub(crate) mod key_counts;
 pub(crate) mod locks;
+mod lost_outcomes;
 pub(super) mod parallel_commit;
 mod pending_writes;
 mod replace;
@@ -323,7 +325,12 @@ impl Participant<'_> {
         (holder.decision_slot, holder.active_at) = (Some(decision_slot), now);
         let intent = stored::encode_intent(decision_slot, &holder.writes.records);
         stored::require_format_for_intent(self.replicas, &intent);
-        self.mutate(|it| stored::put_intent(it, id, &intent));
+        // `Commit` follows this step, so it cannot run in an earlier era than the route's.
+        let era = self.env.context.is_cache().then(|| self.replicas.routes.get(decision_slot).era);
+        self.mutate(|it| {
+            stored::put_intent(it, id, &intent);
+            era.inspect(|era| stored::put_decision_era(it, id, *era));
+        });
         true
     }
 

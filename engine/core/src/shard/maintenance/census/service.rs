@@ -37,7 +37,7 @@ impl ServiceCount {
         let led = slots.group(slot).filter(|group| group.is_leader());
         let takes_reads = if let Some(group) = led {
             let until = |voter, epoch| env.context.members.bonds.valid_until(voter, epoch);
-            group.serves() && now < group.leased_until(until)
+            group.serves() && now < group.leased_until(until) && !env.context.lacks_cache_lease()
         } else {
             !slots.accepts_requests(env, slots.slot_index(slot))
                 && (env.peers.is_linked(leader) || env.peers.is_relayed(leader))

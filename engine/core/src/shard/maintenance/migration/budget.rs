@@ -73,6 +73,11 @@ impl Throttle {
         self.bucket_full_at <= now + BURST_DURATION
     }
 
+    /// Forgets what has been spent.
+    pub(super) fn refill(&mut self) {
+        self.bucket_full_at = Moment(0);
+    }
+
     /// Charges `count` bytes or steps.
     pub(super) fn spend(&mut self, count: u64, now: Moment) {
         let micros = count.saturating_mul(1_000_000).checked_div(self.per_second);

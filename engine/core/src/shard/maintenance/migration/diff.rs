@@ -61,7 +61,9 @@ enum Phase {
 impl Action {
     /// The next chunk of a snapshot with all entries.
     pub(super) fn entries(tables: &Tables, hasher: &KeyHasher, cursor: Cursor) -> Self {
-        let mut records = Vec::new();
+        // The last entry exceeds the target, and a buffer that grows is copied.
+        let mut records =
+            Vec::with_capacity(tables.uncompressed_bytes().min(2 * CHUNK_BYTES_TARGET));
         let next = tables.write_chunk(hasher, cursor, CHUNK_BYTES_TARGET, &mut records);
         Self::Chunk(records, next)
     }
@@ -76,6 +78,11 @@ impl OutgoingDiff {
     /// Whether the receiver applies the chunks to a base.
     pub(super) fn has_base(&self) -> bool {
         !matches!(self.phase, Phase::AwaitingBase | Phase::AllEntries)
+    }
+
+    /// Whether the receiver has answered that it has no base.
+    pub(super) fn needs_all_entries(&self) -> bool {
+        matches!(self.phase, Phase::AllEntries)
     }
 
     /// Handles an answer of the receiver. Ignores a repeated one.

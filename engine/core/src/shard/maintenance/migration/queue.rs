@@ -9,6 +9,7 @@ use piccolo_store::slot_set::SlotSet;
 
 use super::budget::{MigrationBudget, Throttle};
 use super::leave_order::LeaveOrder;
+use super::remaining::RemainingWork;
 
 /// How long leadership is not transferred back to the node that it came from. That node may be
 /// about to stop, and gossip reports this more slowly than the transfer takes.
@@ -33,6 +34,7 @@ pub(crate) struct MigrationQueue {
     /// An operator has paused the migrations that are not urgent.
     pub(crate) is_paused: bool,
     pub(super) leave_order: LeaveOrder,
+    pub(crate) remaining: RemainingWork,
     /// The limit on concurrent migrations, for each of the two kinds.
     pub(super) concurrent_slots_max: usize,
     /// The rate limit on started migrations of either kind, and on new replicas.
@@ -48,6 +50,7 @@ impl Default for MigrationQueue {
             non_urgent: SlotSet::default(),
             is_paused: false,
             leave_order: LeaveOrder::default(),
+            remaining: RemainingWork::default(),
             concurrent_slots_max: 0,
             step_throttle: Throttle::default(),
         };
@@ -130,6 +133,7 @@ impl MigrationQueue {
     /// Empties the queue, because all slots are checked again.
     pub(crate) fn clear(&mut self) {
         self.slots_awaiting_unreachable_node.clear();
+        self.remaining.clear();
         self.urgent.clear();
         self.non_urgent.clear();
     }

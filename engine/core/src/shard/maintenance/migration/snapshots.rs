@@ -14,10 +14,12 @@ use piccolo_store::records;
 use super::budget::Throttle;
 use super::diff::{Action, OutgoingDiff};
 use super::is_urgent;
+use super::window::{self, InFlight, SnapshotWindow};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::maintenance::retransmits::RETRANSMIT_INTERVAL;
+use crate::shard::replicas::eviction::{URGENT_ABOVE_PERCENT, evicts_for_peers};
 use crate::shard::replicas::local_slot::LocalSlot;
 
 /// Limit on the snapshot bytes that one turn writes: about a millisecond of copying.
@@ -36,6 +38,7 @@ pub(crate) struct SnapshotSender {
     diffs: BTreeMap<(Slot, NodeId), OutgoingDiff>,
     /// For each migrating slot, the receiver and start time of its latest snapshot.
     last_receiver_and_start_by_slot: BTreeMap<Slot, (NodeId, Moment)>,
+    window: SnapshotWindow,
     /// The rate limit on bytes of entries sent.
     throttle: Throttle,
     /// Bytes of entries that snapshots may still send in this turn.
@@ -53,8 +56,11 @@ impl SnapshotSender {
         self.throttle = Throttle::with_rate(bytes_per_second);
     }
 
-    /// Renews the bytes that one turn may send.
-    pub(super) fn begin_turn(&mut self) {
+    /// Renews the bytes that one turn may send, and frees the window of durable snapshots.
+    pub(super) fn begin_turn(&mut self, slots: &Replicas) {
+        self.window.retain(|slot, node| {
+            slots.group(slot).is_some_and(|it| window::is_in_flight(it, node))
+        });
         (self.turn_bytes_left, self.sent_urgent_last_turn) = (TURN_BYTES_MAX, false);
     }
 
@@ -73,6 +79,7 @@ impl SnapshotSender {
     pub(super) fn forget(&mut self, slot: Slot) {
         self.last_receiver_and_start_by_slot.remove(&slot);
         self.diffs.retain(|(of, _), _| *of != slot);
+        self.window.retain(|of, _| of != slot);
     }
 
     /// Handles an answer from the receiver of a diff.
@@ -136,9 +143,23 @@ impl SnapshotSender {
         }
         let Some(group) = &slots.local_slots[slot_index].group else { return };
         let open: Vec<_> = group.snapshots().collect();
-        for snapshot in open {
-            self.send_chunks(slots, env, slot_index, snapshot, urgent);
+        let size = InFlight {
+            bytes: slots.local_slots[slot_index].table.uncompressed_bytes(),
+            is_urgent: urgent,
+        };
+        for snapshot @ (node, ..) in open {
+            if is_expedited || self.fits_window(env, (slot, node), size) {
+                self.send_chunks(slots, env, slot_index, snapshot, urgent);
+            }
         }
+    }
+
+    /// Whether the receiver's window lets an open snapshot continue. A diff needs no place in it,
+    /// since it is usually a small part of its slot.
+    fn fits_window(&mut self, env: &ShardEnv, key: (Slot, NodeId), size: InFlight) -> bool {
+        size.bytes == 0
+            || self.diffs.get(&key).is_some_and(|diff| !diff.needs_all_entries())
+            || self.window.admit(key, size, || window::share_bytes(&env.context.members, key.1))
     }
 
     /// Opens a snapshot, with the offer of a diff unless the slot is tiny.
@@ -198,10 +219,12 @@ impl SnapshotSender {
 
     /// Whether a snapshot must pause because its receiver is full, and eviction is slower than
     /// slots arrive. Eviction is driven by the receiver's usage reports, so a little is sent
-    /// anyway.
+    /// anyway. With one replica the receiver evicts by itself, and gets a pause only if it lags.
     fn waits_for_full_receiver(&mut self, context: &Context, node: NodeId) -> bool {
         let (policy, now) = (context.memory.policy, context.now.moment);
-        if !context.members.is_full(node) || !policy.evicts() || policy.is_volatile() {
+        let percent_max = if evicts_for_peers(context) { 100 } else { URGENT_ABOVE_PERCENT };
+        let is_full = context.members.full.get(&node).is_some_and(|it| *it > percent_max);
+        if !is_full || !policy.evicts() || policy.is_volatile() {
             return false;
         }
         if self.full_receiver_retry_at <= now {

@@ -96,7 +96,7 @@ impl RecoveryPolls {
         let poll_members = &env.context.members.roll;
         let has_all = poll_members.others.is_empty()
             && env.context.report.sole_replicas == slots.local_slots.len() as u64;
-        if poll_members.calls == PollMode::Never || has_all {
+        if poll_members.calls == PollMode::Never || has_all || env.context.is_cache() {
             self.polls.clear();
             return;
         }

@@ -172,8 +172,7 @@ impl QuorumLossRecovery {
         for slot in left.filter(|_| env.context.members.majority).collect::<Vec<Slot>>() {
             if !self.has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
                 self.survivor_versions.remove(&slot);
-            } else if !uses_recovery_polls(&env.context) && self.has_best_replica(slots, env, slot)
-            {
+            } else if !is_left_to_polls(&env.context) && self.has_best_replica(slots, env, slot) {
                 recover_slot(slots, env, slot);
             }
         }
@@ -235,7 +234,7 @@ impl QuorumLossRecovery {
         let now = env.context.now.moment;
         if !env.context.members.majority
             || !env.context.target.settled
-            || uses_recovery_polls(&env.context)
+            || is_left_to_polls(&env.context)
             || may_member_return_with_replicas(env)
         {
             self.leaderless_since.clear();
@@ -253,7 +252,8 @@ impl QuorumLossRecovery {
             let leaderless_since = *self.leaderless_since.entry(slot).or_insert(now);
             if now.since(leaderless_since) >= wait && self.confirm_no_replica(env, slot) {
                 self.forget(slot);
-                recreate_empty(slots, env, slot);
+                // A creator that was never heard from again may lead the slot in the first era.
+                slots.recreate_empty(env, slot, Era::FIRST);
             }
         }
     }
@@ -322,9 +322,9 @@ fn is_permanently_gone(context: &Context, node: NodeId) -> bool {
     }
 }
 
-/// Whether recovery polls decide about leaderless slots, so that this module recovers none.
-fn uses_recovery_polls(context: &Context) -> bool {
-    context.members.roll.calls != PollMode::Never
+/// Whether recovery polls or the queries of a cache decide, so that this module recovers no slot.
+fn is_left_to_polls(context: &Context) -> bool {
+    context.members.roll.calls != PollMode::Never || context.is_cache()
 }
 
 /// Whether slots are configured to have several replicas.
@@ -375,19 +375,6 @@ fn query_positions(env: &mut ShardEnv, slot: Slot, nodes: &[NodeId]) {
         let message = SlotMessage { slot, era: Era(0), term: Term(0), body };
         env.peers.send(*to, Lane::Ordinary, message);
     }
-}
-
-/// Discards any local replica, creates the slot empty in a new era, and records the data loss.
-fn recreate_empty(slots: &mut Replicas, env: &mut ShardEnv, slot: Slot) {
-    let slot_index = slots.slot_index(slot);
-    if slots.local_slots[slot_index].group.is_some() {
-        slots.discard_replica(env, slot_index);
-    }
-    let route = slots.routes.get(slot);
-    // A creator that was never heard from again may lead the slot in the first era.
-    let era = route.era.max(Era::FIRST);
-    env.context.record_loss(Loss::Recreated, slot, 0);
-    slots.create_slot(env, slot, Some((era, route.term)));
 }
 
 #[cfg(test)]

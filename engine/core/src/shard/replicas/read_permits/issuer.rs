@@ -200,6 +200,8 @@ impl<O: Observer> Replicas<O> {
     /// has no lock or intent of a transaction.
     fn is_readable_at_once(&mut self, context: &Context, slot_index: usize) -> bool {
         self.local_slots[slot_index].has_nothing_pending()
+            // A permit could outlast the lease of a cache.
+            && !context.is_cache()
             && self.may_serve(context, slot_index)
             && self.feed.allows_fast_path(self.slot_at(slot_index), false)
     }

@@ -52,6 +52,8 @@ pub(super) struct PendingRequest {
     pub(super) is_running: bool,
     /// How long after its deadline a peer with a slow clock may still start it.
     pub(super) drift_micros: u32,
+    /// In a cache, how many scans for overdue requests have found it unanswered.
+    pub(super) scan_count: u8,
 }
 
 impl PendingRequest {
@@ -73,6 +75,7 @@ impl PendingRequest {
             incoming_reply: None,
             is_running: false,
             drift_micros: 0,
+            scan_count: 0,
         }
     }
 
@@ -339,9 +342,13 @@ impl Requests {
         self.parked.remove(&slot).into_iter().flat_map(|parked| parked.ids).map(|(_, id)| id)
     }
 
+    pub(super) fn is_scan_due(&self, now: Moment) -> bool {
+        now.since(self.overdue_scanned_at) >= OVERDUE_SCAN_INTERVAL
+    }
+
     /// The requests past their deadline, if a scan is due.
     pub(super) fn scan_for_overdue_ids(&mut self, now: Moment) -> Vec<u64> {
-        if now.since(self.overdue_scanned_at) < OVERDUE_SCAN_INTERVAL {
+        if !self.is_scan_due(now) {
             return Vec::new();
         }
         self.overdue_scanned_at = now;

@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 use piccolo_gossip::State;
 use piccolo_schema::features::ANNOUNCEMENTS;
 
-use super::view::{has_quorum, is_available, is_reachable};
+use super::view::{has_quorum, is_available, is_reachable, reaches_quorum};
 use crate::shard::context::members::{Members, NodeView};
 use crate::shard::env::ShardEnv;
 use crate::shard::protocol::announcement::{Announcements, MasterChoice};
@@ -39,7 +39,7 @@ impl Election {
     pub(crate) fn advance(&mut self, env: &ShardEnv, all: &Announcements) -> (MasterChoice, bool) {
         let members = &env.context.members;
         self.adopt(all.values().map(|it| it.master).max().unwrap_or_default());
-        let reaches_quorum = has_quorum(members, |node| is_reachable(env, node));
+        let reaches_quorum = reaches_quorum(env);
         let master = members.node(self.master.node);
         if !reaches_quorum || master.is_some_and(|node| is_reachable(env, node)) {
             self.unreachable_ticks = 0;
@@ -84,6 +84,10 @@ impl Election {
             let vote = all.get(&node.id).filter(|it| it.master == self.master && it.is_master_down);
             node.id == me || is_reachable(env, node) && (vote.is_some() || is_old(node))
         };
-        self.is_master_down(members) && (self.master.node == me || has_quorum(members, agrees))
+        // The nodes that serve a cache need not be a majority of its members.
+        let is_unanimous = env.context.is_cache()
+            && members.nodes.iter().filter(|it| is_reachable(env, it)).all(agrees);
+        self.is_master_down(members)
+            && (self.master.node == me || is_unanimous || has_quorum(members, agrees))
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::view::{has_quorum, is_reachable};
+use super::view::reaches_quorum;
 use crate::shard::clients::Clients;
 use crate::shard::env::ShardEnv;
 use crate::shard::transport::ConnectionId;
@@ -24,8 +24,7 @@ pub(crate) struct QuorumLoss {
 impl QuorumLoss {
     pub(crate) fn tick(&mut self, clients: &mut Clients, env: &mut ShardEnv) {
         self.closing.retain(|client| clients.connections.get(*client).is_some());
-        self.ticks_without_quorum = if has_quorum(&env.context.members, |it| is_reachable(env, it))
-        {
+        self.ticks_without_quorum = if reaches_quorum(env) {
             Some(0)
         } else {
             self.ticks_without_quorum.map(|ticks| ticks + 1)
@@ -45,7 +44,7 @@ impl QuorumLoss {
     /// Whether the node has had no quorum since it started, or since it closed its clients.
     pub(super) fn is_cut_off(&self, env: &ShardEnv) -> bool {
         self.ticks_without_quorum.is_none_or(|ticks| ticks >= CLOSE_AFTER_TICKS)
-            && !has_quorum(&env.context.members, |node| is_reachable(env, node))
+            && !reaches_quorum(env)
     }
 
     pub(crate) fn is_closing(&self, client: ConnectionId) -> bool {

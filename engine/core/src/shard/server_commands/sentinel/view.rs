@@ -28,7 +28,7 @@ impl<'a> SentinelView<'a> {
     pub(super) fn new(env: &'a ShardEnv, is_at_sentinel_port: bool) -> Self {
         let (me, members) = (env.context.me, &*env.context.members);
         let available: Vec<_> = members.nodes.iter().filter(|it| is_available(env, it)).collect();
-        let is_usable = !available.is_empty() && has_quorum(members, |it| is_reachable(env, it));
+        let is_usable = !available.is_empty() && reaches_quorum(env);
         let chosen = env.context.announcements.get(&me).and_then(|it| members.node(it.master.node));
         // Clients would take a change from the IP address to the host name for a failover.
         let chosen = chosen.filter(|node| {
@@ -70,6 +70,12 @@ pub(super) fn is_reachable(env: &ShardEnv, node: &NodeView) -> bool {
 
 pub(super) fn is_available(env: &ShardEnv, node: &NodeView) -> bool {
     is_reachable(env, node) && node.state != State::Leaving
+}
+
+/// Whether this node may serve clients. For a cache node, its lease suffices.
+pub(super) fn reaches_quorum(env: &ShardEnv) -> bool {
+    env.context.has_cache_lease()
+        || has_quorum(&env.context.members, |node| is_reachable(env, node))
 }
 
 /// Whether this node reaches a quorum now. [`Members::majority`] alone is too slow for clients: it

@@ -50,7 +50,7 @@ impl FsyncRequests {
             return env.reply(requester, refusal);
         }
         // The changes of an unlogged slot are in no block.
-        let answer = if disk.wal.has_unlogged_slots() { refusal } else { READY };
+        let answer = if disk.wal.has_unlogged_voters() { refusal } else { READY };
         let (block_seq, deadline) = (disk.wal.force_sync(), env.context.now.moment + WAIT_MAX);
         self.0.push_back(FsyncRequest { block_seq, deadline, requester, answer });
         self.answer(&disk.wal, env);

@@ -6,10 +6,12 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::{CommitStep, ShardMessage};
 
 use super::attempt::{call_steps, complete_steps};
-use crate::shard::features::transactions::leader::Unresolved;
+use crate::shard::features::transactions::leader::locks::Locks;
+use crate::shard::features::transactions::leader::{Unresolved, stored};
 use crate::shard::protocol::step::{AttemptId, Step, StepAnswer};
 use crate::shard::protocol::{SlotRequest, message};
 use crate::shard::runtime::call;
+use crate::shard::runtime::task_runner::with_shard;
 use crate::simulation::Path;
 
 impl Unresolved {
@@ -20,6 +22,11 @@ impl Unresolved {
                 Path::ResolvedIntent.count();
                 match send(Step::Status(id), decision_slot).await {
                     Some(StepAnswer::Done) => _ = send(Step::Apply(id), slot).await,
+                    status @ (Some(StepAnswer::Lost) | None)
+                        if with_shard(|it| it.env.context.is_cache()) =>
+                    {
+                        resolve_in_cache(id, slot, decision_slot, status.is_some()).await;
+                    }
                     Some(StepAnswer::Lost) => _ = send(Step::Abort(id), slot).await,
                     _ => {}
                 }
@@ -43,6 +50,31 @@ impl Unresolved {
                 }
             }
         }
+    }
+}
+
+/// Ends an intent whose decision slot has no decision, or has not answered. A missing decision
+/// proves an abort only if that slot was not recreated.
+async fn resolve_in_cache(id: AttemptId, slot: Slot, decision_slot: Slot, has_answered: bool) {
+    let (era, has_stalled) = with_shard(|shard| {
+        let local_slot = &shard.slots.local_slots[shard.slots.slot_index(slot)];
+        let mut holders = Locks::of(local_slot).into_iter().flat_map(|it| &it.holders);
+        let has_stalled = holders.any(|it| it.id == id && it.has_stalled());
+        (stored::decision_era(&local_slot.table, &shard.env.context, id), has_stalled)
+    });
+    let is_outcome_lost = match era {
+        Some(era) if has_answered => {
+            let answer = call::slot(request(id, CommitStep::CheckEra(era), decision_slot)).await;
+            if StepAnswer::Done.is(&answer) {
+                send(Step::Abort(id), slot).await;
+            }
+            StepAnswer::Lost.is(&answer)
+        }
+        // Without a failover, as with two nodes, the keys would stay locked.
+        _ => has_stalled,
+    };
+    if is_outcome_lost {
+        _ = call::slot(request(id, CommitStep::DeleteKeys, slot)).await;
     }
 }
 

@@ -214,7 +214,7 @@ impl LockHolder {
     }
 
     /// Whether its outcome is likely to stay unknown until a fault is repaired.
-    pub(super) fn has_stalled(&self) -> bool {
+    pub(crate) fn has_stalled(&self) -> bool {
         self.resolution_count >= STALLED_TRIES_MIN
     }
 

@@ -31,9 +31,12 @@ const STAGED_BYTES_MAX: usize = 1 << 20;
 
 type Vote = (StepAnswer, Durability);
 
-/// Whether every node that may come to lead a slot can finish a staged transaction.
+/// Whether every node that may come to lead a slot can finish a staged transaction. In a cache,
+/// a missing intent may have been lost with its slot, and so does not prove an abort.
 pub(crate) fn is_supported(context: &Context) -> bool {
-    context.members.supports(PARALLEL_COMMIT) && !context.conditions.disks.forbid_parallel_commit
+    context.members.supports(PARALLEL_COMMIT)
+        && !context.conditions.disks.forbid_parallel_commit
+        && !context.is_cache()
 }
 
 /// Whether this shard leads a slot, and its changes are durable or probably only empty intents.
@@ -72,6 +75,8 @@ impl Participant<'_> {
             CommitStep::Decide => self.decide(id),
             CommitStep::Cancel => self.cancel(id),
             CommitStep::Install => self.install(id),
+            CommitStep::CheckEra(era) => (self.check_era(era), Durability::None),
+            CommitStep::DeleteKeys => (self.delete_keys_of_intent(id), Durability::None),
             _ => return self.env.reply(requester, MALFORMED_REQUEST),
         };
         self.end_step(head, requester, vote, voting);

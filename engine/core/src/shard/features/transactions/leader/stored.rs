@@ -7,6 +7,7 @@
 //! | the same, and a big-endian `u32` from 1 | the next chunk, if an intent exceeds a value |
 //! | `staged:` and the attempt's id | the other slots of a parallel commit |
 //! | `decision:` and the attempt's id | the prepared slots |
+//! | `era:` and the attempt's id | in a cache, the decision slot's era as of `Prepare` |
 //!
 //! A slot number has two bytes, and is little-endian.
 
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{PARALLEL_COMMIT, RELEASE_0_5};
-use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::ids::{Era, NodeId, Slot};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Keyspace;
@@ -34,6 +35,8 @@ use crate::shard::replicas::system_keys::{
 
 /// Small in unit tests, so that all their intents have several chunks.
 const INTENT_CHUNK_BYTES_MAX: usize = if cfg!(test) { 16 } else { VALUE_BYTES_MAX };
+
+const ERA_PREFIX: &[u8] = b"era:";
 
 /// The stored form of prepared writes: the slot that decides the commit, then the records.
 pub(super) fn encode_intent(decision_slot: Slot, records: &[u8]) -> Vec<u8> {
@@ -57,10 +60,24 @@ pub(super) fn put_intent(keyspace: &mut Keyspace<'_>, id: AttemptId, intent: &[u
     });
 }
 
-/// Also removes the list of a staged intent.
+pub(super) fn put_decision_era(keyspace: &mut Keyspace<'_>, id: AttemptId, era: Era) {
+    let key = key_of(ERA_PREFIX, id, 0);
+    in_system_database(keyspace, |it| it.put(it.key(&key), &era.0.to_le_bytes(), None));
+}
+
+/// The era of the decision slot when these tables got the attempt's intent.
+pub(crate) fn decision_era(tables: &Tables, context: &Context, id: AttemptId) -> Option<Era> {
+    let (_, table) = tables.iter().find(|(database, _)| *database == Database::SYSTEM)?;
+    let key = key_of(ERA_PREFIX, id, 0);
+    Some(Era(u64::from_le_bytes(*table.get(context.hasher.hash(&key), &key)?.value.first_chunk()?)))
+}
+
+/// Also removes the list of a staged intent, or the era of an intent in a cache.
 pub(super) fn remove_intent(keyspace: &mut Keyspace<'_>, id: AttemptId) {
     in_system_database(keyspace, |keyspace| {
-        keyspace.remove(keyspace.key(&key_of(STAGED_PREFIX, id, 0)));
+        if !keyspace.remove(keyspace.key(&key_of(STAGED_PREFIX, id, 0))) {
+            keyspace.remove(keyspace.key(&key_of(ERA_PREFIX, id, 0)));
+        }
         let mut number = 0;
         while keyspace.remove(keyspace.key(&key_of(INTENT_PREFIX, id, number))) {
             number += 1;

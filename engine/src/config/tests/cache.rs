@@ -1,0 +1,31 @@
+//! `--cache` among the other flags.
+
+use super::*;
+
+fn load(line: &str) -> Result<ServeConfig, ConfigError> {
+    ServeConfig::load(ServeArguments::from_arg_matches(&matches(line)).unwrap(), CORES)
+}
+
+#[test]
+fn a_cache_has_one_replica_and_evicts_unless_told_otherwise() {
+    let printed = load("--create --cache").unwrap().effective_settings().to_toml(|_| true);
+    let file = TempFile::with_text("cache", &printed);
+    for (flags, is_cache, policy) in [
+        ("--cache --members-dir d", true, Policy::AllLru),
+        (&format!("--config {}", file.0.display()), true, Policy::AllLru),
+        ("--cache --evict volatile-ttl", true, Policy::VolatileTtl),
+        ("--replicas 1", false, Policy::Refuse),
+    ] {
+        let config = load(&format!("--create {flags}")).unwrap();
+        assert_eq!((config.given.is_cache(), config.replicas, config.evict), (is_cache, 1, policy));
+    }
+}
+
+#[test]
+fn a_cache_refuses_disks_replicas_and_earlier_releases() {
+    for (flag, value) in [("data-dir", "d"), ("replicas", "3"), ("compatible-with", "0.5.0")] {
+        let error = load(&format!("--create --cache --{flag} {value}")).unwrap_err();
+        assert!(error.to_string().starts_with(&format!("--cache excludes --{flag},")), "{error}");
+        assert_eq!(error.exit_code(), 2);
+    }
+}
