@@ -229,12 +229,12 @@ stage_verify() {
   pytest tests/system/loadgen
 }
 
-stage local-reads 3 nodes "no stale read at followers during pauses, partitions and kills (root)"
+stage local-reads 3 nodes "no stale read at followers or in a cache during faults (root)"
 stage_local_reads() {
   need_root
   need cc ip
   if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
-  pytest -s tests/system/load/test_local_reads.py
+  pytest -s tests/system/load/test_local_reads.py tests/system/load/test_cache.py
 }
 
 stage guide 4 nodes "tests/system/guide: the examples of the guide (root)"
@@ -515,10 +515,11 @@ stage_simulator() {
   build_simulator
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m tests.tour check
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m unittest tests.tour.test_tools
-  # These three fail unless they reach every path. Their seeds include local reads.
+  # These four fail unless they reach every path. The first three include local reads.
   "$target/debug/sim" slots --seeds 16
   "$target/debug/sim" messaging --seeds 16
   "$target/debug/sim" transactions --seeds 16
+  "$target/debug/sim" cache --seeds 16
   "$target/debug/sim" capacity --seeds 3
   "$target/debug/sim" capacity --local-reads --seeds 1 --from 2
   "$target/debug/sim" pairs --sample 24 --rotation "$rotation"
@@ -577,6 +578,12 @@ stage_transaction_seeds() { simulate transactions 1000; }
 
 stage capacity-seeds full cargo "500 nearly full clusters with zones (PICCOLO_SEEDS)"
 stage_capacity_seeds() { simulate capacity 500; }
+
+stage cache-seeds full cargo "1000 caches under random faults (PICCOLO_SEEDS), and every pair"
+stage_cache_seeds() {
+  simulate cache 1000
+  "$target/debug/sim" cache --pairs
+}
 
 stage pairs full cargo "every pair of faults and operations, with three nodes and with five"
 stage_pairs() {

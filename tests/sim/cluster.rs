@@ -48,6 +48,8 @@ pub struct Host {
     pub keys: Option<Keys>,
     /// Replicas per slot.
     pub replicas: usize,
+    /// Whether its next process has `--cache`.
+    pub is_cache: bool,
     /// The `--acks` of its next process.
     pub acks: Acks,
     /// The grace period of its next process.
@@ -112,6 +114,7 @@ impl Host {
             instance: None,
             keys,
             replicas,
+            is_cache: false,
             acks: Acks::default(),
             down_grace: Duration::from_secs(30),
             zone: String::new(),
@@ -312,8 +315,10 @@ impl Instance {
         let persistence =
             host.drive.as_ref().map_or(Persistence::Nothing, |drive| drive.persistence);
         let disk = if persistence == Persistence::Keys { features::DATA_DIRECTORY } else { 0 };
-        let features =
-            Release::supported_features(host.compatible_with) & !host.missing_features() | disk;
+        let cache = if host.is_cache { features::CACHE } else { 0 };
+        let features = Release::supported_features(host.compatible_with) & !host.missing_features()
+            | disk
+            | cache;
         let me = Me {
             name,
             id: me,

@@ -51,6 +51,8 @@ pub struct Drive {
     pub segment_bytes: Option<u64>,
     /// What the WAL thread and the disk take for a batch of work.
     pub work_micros: RangeInclusive<u64>,
+    /// How fast the disk writes; 0 for no limit.
+    pub bytes_per_second: u64,
     /// What each fsync takes in addition to the usual time.
     fsync_time: Duration,
     is_failing: bool,
@@ -92,14 +94,17 @@ pub(crate) struct WalThread {
     /// When the latest background fsync began.
     sync_began: Moment,
     blocked: Option<Blocked>,
+    /// The bytes for which the thread has waited by [`Drive::bytes_per_second`].
+    written_bytes: u64,
     fsync_durations: Durations,
 }
 
-/// The WAL thread waits for slow fsyncs. No other thread sees their results yet.
+/// The WAL thread waits for slow writes and fsyncs. No other thread sees their results yet.
 #[derive(Clone, Copy, Debug)]
 struct Blocked {
     since: Moment,
     fsyncs: u32,
+    write_time: Duration,
     /// The earlier result of [`WalThread::stored`].
     stored: (u64, bool),
 }
@@ -149,6 +154,7 @@ impl Instance {
             sent_status,
             sync_began: now,
             blocked: None,
+            written_bytes: 0,
             fsync_durations: Durations::default(),
         });
     }
@@ -202,6 +208,7 @@ impl World {
             damaged_text: None,
             segment_bytes: None,
             work_micros: WORK_MICROS,
+            bytes_per_second: 0,
             fsync_time: Duration::ZERO,
             is_failing: false,
             user_files: UserFiles::default(),
@@ -252,6 +259,7 @@ impl World {
     pub(crate) fn run_wal_thread(&mut self, host: usize) {
         let (now, pause) = (self.time.now, self.random_work_time(host));
         let (disk, fsync_time) = (self.drive(host).disk.clone(), self.drive(host).fsync_time);
+        let rate = self.drive(host).bytes_per_second;
         let instance = self.instance(host);
         let (id, clock, Some(mut wal)) = (instance.id, instance.clock(now), instance.wal.take())
         else {
@@ -271,16 +279,20 @@ impl World {
             if has_begun_sync {
                 wal.sync_began = now;
             }
-            Blocked { since: now, fsyncs, stored }
+            let total = wal.writer.stats.change_bytes + wal.writer.stats.checkpoint_bytes;
+            let bytes = total - std::mem::replace(&mut wal.written_bytes, total);
+            let write_time =
+                Duration::from_micros((bytes * 1_000_000).checked_div(rate).unwrap_or(0));
+            Blocked { since: now, fsyncs, write_time, stored }
         });
-        let blocked_until = blocked.since + fsync_time * blocked.fsyncs;
+        let blocked_until = blocked.since + blocked.write_time + fsync_time * blocked.fsyncs;
         if now < blocked_until {
             (wal.at, wal.blocked) = (blocked_until, Some(blocked));
             instance.wal = Some(wal);
             return;
         }
         for _ in 0..blocked.fsyncs {
-            let took = now.since(blocked.since) / blocked.fsyncs + pause;
+            let took = now.since(blocked.since + blocked.write_time) / blocked.fsyncs + pause;
             wal.fsync_durations.add(took.as_micros() as u64, 1);
         }
         instance.shared[0].wal_writer.fsync_durations.publish(&wal.fsync_durations);

@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_core::node::{NodeAction, NodeOutput, Stop};
+use piccolo_core::node::{NodeAction, NodeOutput, Persistence, Stop};
 use piccolo_core::shard::{Control, ListenerKind};
 use piccolo_gossip::Keys;
 use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
+use piccolo_wal::SyncPolicy;
 
 use crate::checkers::Checkers;
 use crate::client::Client;
@@ -81,6 +82,18 @@ impl World {
     /// slot will have one replica.
     pub fn new(seed: u64, shards: &[u16]) -> Self {
         Self::with_replicas(seed, shards, 1)
+    }
+
+    /// Like [`Self::new`], with `--cache` on every host, and optionally `--members-dir`.
+    pub fn cache(seed: u64, shards: &[u16], has_members_directories: bool) -> Self {
+        let mut world = Self::new(seed, shards);
+        for host in 0..shards.len() {
+            (world.hosts[host].is_cache, world.hosts[host].replicates_users) = (true, true);
+            if has_members_directories {
+                world.give_drive(host, Persistence::Members, SyncPolicy::default());
+            }
+        }
+        world
     }
 
     /// Like [`Self::new`], with the given number of replicas per slot.

@@ -47,6 +47,11 @@ def replicated(test_filter: str) -> Check:
     return Check(Program("replicated", f"{SIMULATOR_BUILD} --test replicated"), test_filter)
 
 
+def operating(test_filter: str) -> Check:
+    """The scripted simulations of operations whose names contain `test_filter`."""
+    return Check(Program("operating", f"{SIMULATOR_BUILD} --test operating"), test_filter)
+
+
 def simulator(seeds: int, scenario: str = "slots") -> Check:
     """Whole clusters under random faults. `scenario` may include flags of `sim`."""
     return Check(

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from .checks import Check, model, replicated, simulator, tour, unit
+from .checks import Check, model, operating, replicated, simulator, tour, unit
 
 
 @dataclass(frozen=True)
@@ -933,6 +933,143 @@ SPECIAL_PATHS = [
            VALUE_SEEDS),
 ]
 
+CACHE_LIST = "engine/core/src/cache/replica"
+CACHE_SLOTS = SHARD + "replicas/cache.rs"
+CACHE_SEEDS = simulator(64, "cache")
+
+
+def list_rule(test: str) -> Check:
+    return unit("core", f"cache::replica::tests::{test}")
+
+
+def cache_rule(test: str) -> Check:
+    return unit("core", f"shard::tests::cache::{test}")
+
+
+# In the order of the safety rules in docs/internals/cache.md.
+CACHE = [
+    Mutant("a cache serves without a lease", CACHE_SLOTS,
+           "now.moment < cache.shared.lease_end();", "now.moment < Moment::NEVER;",
+           CACHE_SEEDS),
+    Mutant("a cache takes the fast path without a lease", SHARD + "replicas/change_feed.rs",
+           "|| self.feed.lacks_cache_lease", "",
+           CACHE_SEEDS),
+    Mutant("a cache reads a sibling's slot without a lease", SHARD + "slots/siblings.rs",
+           "&& !requester.lacks_cache_lease()", "",
+           cache_rule("a_shard_reads_the_slot_of_an_idle_sibling")),
+    Mutant("a cache grants a lease after accepting a proposal", CACHE_LIST + ".rs",
+           " && report.accepted.is_none()", "",
+           list_rule("a_node_that_has_accepted_a_proposal")),
+    Mutant("a cache's node renews its lease after leaving", CACHE_LIST + ".rs",
+           "if self.membership.ended.contains(&self.own.from) {", "if false {",
+           list_rule("a_node_that_has_left_renews_no_lease")),
+    Mutant("a cache's proposer ignores accepted proposals", CACHE_LIST + "/vote.rs",
+           "earlier.or_else(|| self.wanted_list())", "self.wanted_list().or(earlier)",
+           list_rule("a_proposer_repeats_the_proposal")),
+    Mutant("a cache forgets its grants to excluded nodes", CACHE_LIST + ".rs",
+           "(&next) + LEASE_GRANT;", "(&next);",
+           list_rule("the_former_leases_include")),
+    Mutant("a cache recreates slots before the former leases end", CACHE_SLOTS,
+           ".filter(|it| it.former_leases_end <= context.now.moment)", "",
+           cache_rule("a_slot_is_lost_only_under_the_same_list")),
+    Mutant("a cache's excluded node keeps its slots", CACHE_SLOTS,
+           "self.discard_all_slots(env);", "",
+           cache_rule("an_excluded_node_discards_its_slots")),
+    Mutant("a cache serves before all shards have discarded their slots", CACHE_LIST + ".rs",
+           "applied_numbers.iter().all(", "applied_numbers.iter().any(",
+           list_rule("a_node_serves_only_once_all_its_shards")),
+    Mutant("a cache keeps the follower of an excluded node", CACHE_SLOTS,
+           "return self.discard_replica(env, slot_index);", "return;",
+           cache_rule("the_follower_of_an_excluded_node")),
+    Mutant("a cache replicates from an inactive node", SHARD + "replicas/groups.rs",
+           "env.context.is_inactive(from) || ", "",
+           cache_rule("a_snapshot_passes_only_between_active_nodes")),
+    Mutant("a cache replicates to an inactive node", SHARD + "replicas/groups.rs",
+           " || env.context.is_inactive(env.context.me)", "",
+           cache_rule("a_snapshot_passes_only_between_active_nodes")),
+    Mutant("a cache recreates a slot that another node holds", SHARD + "features/cache.rs",
+           "!objections.contains(slot)", "(!objections.contains(slot) || true)",
+           cache_rule("a_slot_is_recreated_only_if_all_nodes_answer")),
+    Mutant("a cache answers a search under another list", CACHE_SLOTS,
+           ".is_none_or(|list| list.number != query.list_number)", ".is_none()",
+           cache_rule("a_slot_is_lost_only_under_the_same_list")),
+    Mutant("a cache forgets a slot that it has just led", CACHE_SLOTS,
+           ".since(*at) < LEASE_GRANT", ".since(*at) < LEASE_GRANT / 2",
+           cache_rule("a_node_still_reports_a_slot")),
+    Mutant("a cache's search takes late answers", SHARD + "features/cache.rs",
+           "moment + LEASE;", "moment + 2 * LEASE;",
+           cache_rule("a_slot_is_recreated_only_if_all_nodes_answer")),
+    Mutant("two nodes of a cache search for one slot", CACHE_SLOTS,
+           "self.lost_slot_search.queried.remove(*slot);", "",
+           cache_rule("a_node_that_is_asked_for_a_slot")),
+    Mutant("a cache keeps its slots after losing most nodes", CACHE_LIST + "/vote.rs",
+           "(*node, number))", "(*node, *self.list.nodes.get(node).unwrap_or(&number)))",
+           list_rule("a_survivor_discards_its_slots")),
+]
+
+CACHE_STATE = [
+    Mutant("a cache commits in parallel",
+           SHARD + "features/transactions/leader/parallel_commit.rs",
+           "&& !context.is_cache()", "",
+           operating("cache_state::a_transaction_that_loses_an_intent")),
+    Mutant("a recreated slot proves an abort",
+           SHARD + "features/transactions/leader/lost_outcomes.rs",
+           "it.era() == era", "it.era() >= era",
+           operating("cache_state::a_transaction_whose_decision_is_lost")),
+    Mutant("a certain abort deletes keys", SHARD + "features/transactions/leader/lost_outcomes.rs",
+           "it.era() == era", "it.era() < era",
+           operating("cache_state::the_crash_of_a_coordinator")),
+    Mutant("an intent waits for a slot without failover",
+           SHARD + "features/transactions/coordinator/resolution.rs",
+           "_ => has_stalled,", "_ => has_stalled && has_answered,",
+           operating("cache_state::the_survivor_of_two_nodes")),
+    Mutant("a cache puts elements back twice", SHARD + "features/blocking/returns.rs",
+           "may_lack_receipt = is_unknown", "may_lack_receipt = false",
+           operating("cache_state::an_element_that_was_put_back")),
+    Mutant("lost libraries are not restored", SHARD + "features/lost_slots.rs",
+           "slot == stored::slot()", "false",
+           operating("cache_state::a_change_of_code_outlasts")),
+    Mutant("libraries take effect before they are copied", SHARD + "features/scripts/leader.rs",
+           "is_cache = env.context.is_cache()", "is_cache = false",
+           operating("cache_state::a_deletion_that_no_other_node_has")),
+    Mutant("copies on half of the nodes suffice", SHARD + "features/scripts/code_exchange.rs",
+           "> active().count()", ">= active().count()",
+           operating("cache_state::a_deletion_that_no_other_node_has")),
+    Mutant("a restarted node fetches no code", SHARD + "features/scripts/code_exchange.rs",
+           "    compare_if_due(io);", "",
+           operating("cache_state::functions_and_scripts_outlast")),
+    Mutant("SCRIPT FLUSH spares the copies", SHARD + "features/scripts/texts.rs",
+           "change_scripts(|| CodeMessage::FlushScripts(task::now().wall)).await;", "",
+           operating("cache_state::a_node_that_was_cut_off")),
+    Mutant("a recreated directory lists no shard", SHARD + "features/lost_slots.rs",
+           "(it, &shards)", "(it, &shards[..0])",
+           operating("cache_state::subscribers_get_each")),
+    Mutant("a shard adds no subscription again", SHARD + "features/pubsub/resubscription.rs",
+           "call::slots(additions)", "call::slots(Vec::new())",
+           operating("cache_state::subscribers_get_each")),
+    Mutant("a crash in a cache loses events silently", SHARD + "features/lost_slots.rs",
+           "env.context.settings.event_classes.publishes()", "false",
+           operating("cache_state::subscribers_of_keyspace_events")),
+    Mutant("a restart loses a notice of missed messages", SHARD + "features/messaging.rs",
+           "may_lack_notice = has_cache_lease", "may_lack_notice = false",
+           operating("cache_state::a_subscriber_is_closed")),
+    Mutant("a recreated slot invalidates no prefix", SHARD + "features/lost_slots.rs",
+           "standing.on_flush(keys_of_slot(slot));", "_ = standing;",
+           operating("cache_state::client_side_caches_drop_the_keys_that")),
+    Mutant("a node without its lease keeps tracking", SHARD + "features/messaging/leader.rs",
+           "|| env.context.lacks_cache_lease()", "",
+           operating("cache_state::client_side_caches_drop_the_keys_of")),
+    Mutant("half of a cache changes users", "engine/core/src/register/replica/quorum.rs",
+           "list.len() / 2 + 1", "list.len().div_ceil(2)",
+           operating("cache_state::neither_half_deletes")),
+    Mutant("older libraries replace a copy", SHARD + "features/scripts/code_copy.rs",
+           "it.revision > self", "it.revision != self",
+           unit("core", "code_copy::")),
+    Mutant("flushed scripts are merged", SHARD + "features/scripts/code_copy.rs",
+           "|it| it.generation >= self.generation", "|_| true",
+           unit("core", "code_copy::")),
+]
+
 # The tour's other exercises use mutants from above: see tests/tour/exercises.py.
 TOUR = [
     Mutant("a reply overtakes a pending one", SHARD + "clients/fast_path.rs",
@@ -958,5 +1095,5 @@ TOUR = [
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
     *DIFFS, *BATCHES, *PASSES, *PARALLEL_COMMIT, *READ_PERMITS, *UNKNOWN_OUTCOMES, *SPECIAL_PATHS,
-    *TOUR,
+    *CACHE, *CACHE_STATE, *TOUR,
 ]

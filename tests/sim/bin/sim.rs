@@ -22,7 +22,7 @@ use piccolo_sim::paths::PathCounts;
 use piccolo_sim::seeds::{cores, run_seeds};
 use piccolo_sim::table::{Row, row};
 use piccolo_sim::transactions::{self, Kind};
-use piccolo_sim::{capacity, slots};
+use piccolo_sim::{cache, capacity, slots};
 
 /// The allocator of the real node. A simulated cluster allocates constantly.
 #[global_allocator]
@@ -59,6 +59,19 @@ enum Command {
     /// Every pair of faults and operations: slots with a healthy majority must serve, histories
     /// must be correct, and the status must agree with what clients get.
     Pairs(Pairs),
+    /// Clusters with `--cache` under overlapping faults: no read may be stale, and only faulty
+    /// nodes may lose keys. With `--seeds 1` a violation also prints the log.
+    Cache(Cache),
+}
+
+#[derive(clap::Args)]
+#[command(mut_arg("seeds", |it| it.default_value_if("pairs", "true", all_cache_pairs())))]
+struct Cache {
+    #[command(flatten)]
+    seeds: Slots,
+    /// Each seed runs one pair of faults and operations. Without `--seeds`, all pairs run.
+    #[arg(long)]
+    pairs: bool,
 }
 
 #[derive(clap::Args)]
@@ -268,6 +281,11 @@ fn loss(text: &str) -> Result<f64, &'static str> {
     share.ok_or("give a share from 0 to below 1 (at 1 nothing gets through), such as 0.05")
 }
 
+/// The default of `--seeds` with `--pairs`.
+fn all_cache_pairs() -> &'static str {
+    cache::pair_count().to_string().leak()
+}
+
 fn database(text: &str) -> Result<Database, &'static str> {
     let database = text.parse::<u8>().ok().and_then(Database::new);
     database.ok_or("give a database from 0 to 31, such as 16")
@@ -282,7 +300,15 @@ fn main() -> ExitCode {
         Command::Messaging(options) => {
             run_checked("messaging", &options, Path::BLOCKING, messaging::run_seed)
         }
-        Command::Capacity(options) => run_checked("capacity", &options, &[], capacity::run_seed),
+        Command::Capacity(options) => {
+            run_checked("capacity", &options, Path::CAPACITY, capacity::run_seed)
+        }
+        Command::Cache(Cache { seeds, pairs: false }) => {
+            run_checked("cache", &seeds, Path::CACHE, |seed, _| cache::run_seed(seed))
+        }
+        Command::Cache(Cache { seeds, pairs: true }) => {
+            run_checked("cache --pairs", &seeds, &[], |seed, _| cache::run_pair(seed))
+        }
         Command::Pairs(options) if options.selected().is_empty() => {
             eprintln!("sim: no case matches these options; `sim pairs --list` prints all cases");
             return ExitCode::from(2);

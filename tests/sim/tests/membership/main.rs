@@ -4,6 +4,7 @@
 mod algorithm;
 mod between_clusters;
 mod bootstrap;
+mod cache_mode;
 mod cluster_conflicts;
 mod durable_voters;
 mod encryption;

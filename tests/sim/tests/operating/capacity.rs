@@ -1,5 +1,7 @@
 //! Repair and rebalancing when memory is short. `sim capacity` runs random sequences of changes.
 
+mod rebalancing;
+
 use piccolo_sim::capacity::{FullCluster, LIMIT_BYTES, run_seed};
 use piccolo_sim::for_seeds;
 use piccolo_sim::reply::Value;

@@ -1,6 +1,8 @@
 //! Operator actions and what the operator sees, under virtual time: leaves, TCP-only and UDP-only
 //! partitions, `status`, `/readyz` and the server log.
 
+mod cache;
+mod cache_state;
 mod capacity;
 mod clocks;
 mod cuts;

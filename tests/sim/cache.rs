@@ -1,0 +1,113 @@
+//! Clusters that run with `--cache`, under overlapping faults.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | `fault` | the faults and operations |
+//! | `testbed` | runs the cluster, keeps faults in force, and knows which slots they may lose |
+//! | `load` | the clients at every node |
+//! | `history` | decides whether a read is stale, or misses a key that must exist |
+
+mod fault;
+mod history;
+mod load;
+mod testbed;
+
+use clap::ValueEnum;
+pub use fault::Condition;
+use piccolo_core::simulation::LowThresholds;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+pub use testbed::Testbed;
+
+use crate::messaging::Findings;
+use crate::world::World;
+
+/// The hosts for nodes that join later.
+const SPARE_HOSTS: usize = 2;
+
+/// Runs two to six random faults, each at one node or several.
+pub fn run_seed(seed: u64) -> Findings {
+    let _thresholds = seed.is_multiple_of(5).then(LowThresholds::enable);
+    let mut testbed = random_cluster(seed, &[2, 3, 3, 3, 4, 4, 5, 5, 6, 7]);
+    let mut hosts: Vec<usize> = Vec::new();
+    let mut migrating_host = None;
+    for _ in 0..2 + testbed.world.time.random_below(5) {
+        let world = &mut testbed.world;
+        let is_common = world.time.chance(0.5);
+        let condition =
+            world.pick(if is_common { Condition::COMMON } else { Condition::value_variants() });
+        // Some faults are at the same nodes as the last, such as a restart behind a partition.
+        if let Some(host) = migrating_host {
+            hosts = vec![host];
+        } else if hosts.is_empty() || world.time.chance(0.7) {
+            hosts = testbed.members();
+            let (world, count) = (&mut testbed.world, hosts.len());
+            hosts.shuffle(&mut world.time.rng);
+            hosts.truncate(world.pick(&[1, 1, 1, 1, 1, 2, count / 2, count / 2, count - 1, count]));
+        }
+        testbed.inject(condition, &hosts);
+        migrating_host = wait(&mut testbed, condition.migrates());
+        match testbed.world.time.random_below(8) {
+            _ if migrating_host.is_some() => {}
+            0 => testbed.recover(),
+            // The next fault follows at once, so a partition can shift.
+            1 | 2 => testbed.heal_one(),
+            3 | 4 => {
+                testbed.heal_one();
+                migrating_host = wait(&mut testbed, true);
+            }
+            _ => {}
+        }
+    }
+    testbed.finish()
+}
+
+/// The ordered pairs of conditions, each at the same node and at different nodes.
+pub fn pair_count() -> usize {
+    2 * Condition::value_variants().len().pow(2)
+}
+
+/// Runs one pair. Seeds from [`pair_count`] on repeat the pairs with other clusters and timing.
+pub fn run_pair(seed: u64) -> Findings {
+    let (all, number) = (Condition::value_variants(), seed as usize);
+    let [first, second] = [number / all.len(), number].map(|it| all[it % all.len()]);
+    let mut testbed = random_cluster(seed, &[3, 3, 4, 5]);
+    let mut hosts = testbed.members();
+    hosts.shuffle(&mut testbed.world.time.rng);
+    let affected = testbed.inject(first, &hosts[..1]);
+    wait(&mut testbed, first.migrates());
+    let is_same_node = number % pair_count() < pair_count() / 2;
+    testbed.inject(second, if is_same_node { &affected[..1] } else { &hosts[1..2] });
+    wait(&mut testbed, second.migrates());
+    testbed.heal_one();
+    wait(&mut testbed, false);
+    testbed.finish()
+}
+
+fn random_cluster(seed: u64, sizes: &[usize]) -> Testbed {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed);
+    let nodes = sizes[rng.random_range(0..sizes.len())];
+    let shards = (0..nodes + SPARE_HOSTS).map(|_| [1, 1, 1, 1, 2, 2, 3][rng.random_range(0..7)]);
+    let shards: Vec<u16> = shards.collect();
+    let mut world = World::cache(seed, &shards, rng.random());
+    // Slow links let the messages of different nodes overtake each other.
+    if rng.random_bool(0.3) {
+        world.network.conditions.delay_micros.1 = rng.random_range(1000..30_000);
+    }
+    Testbed::new(world, nodes)
+}
+
+/// Runs until a moment before, during or after a failover. If slots may migrate, it often stops
+/// during a handover instead, and returns one of its hosts.
+fn wait(testbed: &mut Testbed, may_migrate: bool) -> Option<usize> {
+    if may_migrate && testbed.world.time.chance(0.7) {
+        return testbed.await_handover();
+    }
+    let (early, during, after) = ((0, 900), (900, 1400), (1400, 3000));
+    let (least, most) =
+        testbed.world.pick(&[early, during, during, after, after, after, (3000, 10_000)]);
+    let span = testbed.world.time.random_micros(least * 1000..=most * 1000);
+    testbed.run(span);
+    None
+}
