@@ -345,6 +345,21 @@ tests:
               summary: "a lost acknowledged writes, or may have: see its log"
       - {eval_time: 32m, alertname: PiccoloKeysLost}
 
+  # Two nodes recreate the slots of a third in minute 5, which makes one warning.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_cache_slots_recreated_total{instance="a"}', values: 0x4 2700x20}
+      - {series: 'piccolo_cache_slots_recreated_total{instance="b"}', values: 0x4 2800x20}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: PiccoloCacheSlotsRecreated}
+      - eval_time: 6m
+        alertname: PiccoloCacheSlotsRecreated
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "The cache has lost the keys of a failed node: see `piccolo status`"
+      - {eval_time: 16m, alertname: PiccoloCacheSlotsRecreated}
+
   # A rate misses what was counted before the first sample, but not a failure that lasts.
   - interval: 1m
     input_series:

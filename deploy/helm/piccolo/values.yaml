@@ -8,6 +8,10 @@ imagePullSecrets: []
 # The number of nodes. The number of copies of each key is settings.replicas.
 replicas: 3
 
+# Fixed at installation. Keeps one copy of each key, evicts, and continues without the keys of a
+# failed pod. The volumes hold only members, users and settings: docs/operations/cache.md.
+cache: false
+
 # An earlier release, such as 0.5.0, to which the nodes can return: docs/operations/upgrading.md.
 compatibleWith: ""
 

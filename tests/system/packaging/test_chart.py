@@ -72,6 +72,10 @@ def test_the_container_files_have_the_versions_of_the_project() -> None:
         ("settings.max-memory=512", "/settings/max-memory"),
         ("settings.evict=lru", "/settings/evict"),
         ("settings.sync=always,persistence.enabled=false", "needs persistence"),
+        ("cache=true,settings.replicas=3", "remove settings.replicas"),
+        ("cache=true,settings.sync=always", "remove settings.sync"),
+        ("cache=true,compatibleWith=0.5.0", "remove compatibleWith"),
+        ("cache=true,localReads=true", "remove localReads"),
         ("localReads=on", "/localReads"),
         ("localReads=true,settings.acks=leader", "acks=majority"),
         ("localReads=true,settings.replicas=4", "at most 3"),
@@ -150,6 +154,19 @@ def test_local_reads_are_refused_where_services_cannot_prefer_a_zone() -> None:
     assert "needs Kubernetes 1.31" in result.stderr
 
 
+@pytest.mark.parametrize(
+    ("values", "flags"),
+    [
+        ("", ["--data-dir"]),
+        ("cache=true", ["--cache", "--members-dir"]),
+        ("cache=true,persistence.enabled=false", ["--cache"]),
+    ],
+)
+def test_a_cache_keeps_no_keys_on_its_volumes(values: str, flags: list[str]) -> None:
+    [container] = pod(render(values)["StatefulSet/db"])["containers"]
+    assert re.findall(r"--cache|--\w+-dir", str(container["args"])) == flags
+
+
 def test_scaling_restarts_no_pod() -> None:
     one, nine = (render(f"{SECURED},replicas={count}")["StatefulSet/db"] for count in (1, 9))
     assert one["spec"] | {"replicas": 9} == nine["spec"]
@@ -221,6 +238,9 @@ def test_released_defaults_give_the_same_objects(release: str, tmp_path: Path) -
         ("localReads=true,rest.replicas=3", []),
         ("terminationGracePeriodSeconds=30", ["terminationGracePeriodSeconds"]),
         ("resources=null,podAnnotations=null,podSecurityContext=null,users=null", []),
+        ("settings.replicas=2", ["settings.replicas"]),
+        ("cache=true", []),
+        ("cache=true,replicas=2,resources.limits=null", ["resources.limits.memory", "replicas"]),
     ],
 )
 def test_a_doubtful_value_gets_a_warning(values: str, subjects: list[str]) -> None:

@@ -49,6 +49,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} lost acknowledged writes, or may have: see its log"
+      # A cache serves every slot again at once, but its misses load the database behind it.
+      - alert: PiccoloCacheSlotsRecreated
+        expr: sum by (job) (increase(piccolo_cache_slots_recreated_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The cache has lost the keys of a failed node: see `piccolo status`"
       - alert: PiccoloNoMajority
         expr: piccolo_slots_without_majority > 0
         for: 1m

@@ -54,6 +54,16 @@ WARNING: settings.max-memory is not below resources.limits.memory, so a full nod
   Raise the limit, or omit max-memory.
 {{- end }}
 {{- end }}
+{{- if and .Values.cache (not (or $limit $memory)) }}
+WARNING: resources.limits.memory is unset, so the cache never evicts. Set it.
+{{- end }}
+{{- if and .Values.cache (has (int .Values.replicas) (list 1 2)) }}
+WARNING: replicas is below 3, and a cache needs three nodes for failover. Raise it.
+{{- end }}
+{{- if eq (int .Values.settings.replicas) 2 }}
+WARNING: settings.replicas is 2, which has no failover: after a crash, slots fail until that pod
+  returns or `piccolo remove` removes it. Use 3, or cache=true for a cache.
+{{- end }}
 {{- with ($resources.limits).cpu | default ($resources.requests).cpu }}
 {{- if gt (float64 $.Values.settings.shards) (include "piccolo.quantity" . | ceil) }}
 WARNING: settings.shards exceeds the CPUs in resources ({{ . }}). Give each shard one core.

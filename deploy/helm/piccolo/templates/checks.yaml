@@ -29,6 +29,20 @@
 {{- if and .Values.settings.sync (not .Values.persistence.enabled) }}
 {{- fail "settings.sync needs persistence.enabled=true" }}
 {{- end }}
+{{- if .Values.cache }}
+{{- if gt (int .Values.settings.replicas) 1 }}
+{{- fail "a cache has one copy of each key: remove settings.replicas, or set cache=false" }}
+{{- end }}
+{{- if .Values.settings.sync }}
+{{- fail "a cache keeps no keys on disk: remove settings.sync" }}
+{{- end }}
+{{- if .Values.compatibleWith }}
+{{- fail "earlier releases cannot run a cache: remove compatibleWith" }}
+{{- end }}
+{{- if .Values.localReads }}
+{{- fail "a cache has no followers that could serve reads: remove localReads" }}
+{{- end }}
+{{- end }}
 {{- if .Values.localReads }}
 {{- if or (eq (toString .Values.settings.acks) "leader") (gt (int .Values.settings.replicas) 3) }}
 {{- fail "localReads needs settings.acks=majority, and settings.replicas of at most 3" }}

@@ -81,8 +81,11 @@ spec:
             - --cluster-key=/etc/piccolo/cluster.key
             - --admin={{ include "piccolo.anyAddress" . }}:7381
             - --admin-open-probes
+            {{- if .Values.cache }}
+            - --cache
+            {{- end }}
             {{- if .Values.persistence.enabled }}
-            - --data-dir=/var/lib/piccolo/data
+            - --{{ if .Values.cache }}members{{ else }}data{{ end }}-dir=/var/lib/piccolo/data
             {{- end }}
             {{- if include "piccolo.hasZones" . }}
             - --zone-label={{ .Values.zones.label }}

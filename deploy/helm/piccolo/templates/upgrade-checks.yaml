@@ -23,6 +23,14 @@
 {{- end }}
 {{- end }}
 
+{{- $isCache := false }}
+{{- range dig "spec" "template" "spec" "containers" list . }}
+{{- $isCache = or $isCache (has "--cache" (.args | default list)) }}
+{{- end }}
+{{- if eq $isCache (empty $.Values.cache) }}
+{{- fail "cache is fixed at installation: install a new release, and move the clients to it" }}
+{{- end }}
+
 {{- $wanted := $.Values.persistence }}
 {{- if eq $wanted.enabled (empty .spec.volumeClaimTemplates) }}
 {{- fail "persistence.enabled is fixed at installation: restore a backup into a new release" }}
