@@ -55,6 +55,11 @@ BENCHMARKS = {
         python("bench.replicated"),
         (NODE, LOADGEN, REDIS_SERVER, "redis-cli"),
     ),
+    "cache": Benchmark(
+        "CPU, capacity and failover with --cache",
+        python("bench.cache"),
+        (NODE, LOADGEN, REDIS_SERVER, "redis-cli"),
+    ),
     "cluster": Benchmark(
         "CPU and latency with three replicas", python("bench.cluster"), (NODE, LOADGEN, *REDIS)
     ),

@@ -94,7 +94,8 @@ def _started(
         nodes: list[Node] = []
         for number, host in enumerate(hosts, 1):
             node = HostedNode(f"n{number}", command, host, port, Path(folder))
-            node.command.append(f"--data-dir={folder}/{node.name}")
+            kind = "members" if "--cache" in command else "data"
+            node.command.append(f"--{kind}-dir={folder}/{node.name}")
             if has_zones:
                 node.command.append(f"--zone=zone-{host.zone}")
             node.start(nodes[0] if nodes else None)

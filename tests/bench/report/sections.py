@@ -82,6 +82,14 @@ FAILOVER = [
     figure("median, s", "piccolo", "seconds"),
     figure("maximum, s", "piccolo", "seconds", summary=max),
 ]
+CACHE_CAPACITY = [
+    figure("keys", "piccolo", "keys", 0),
+    figure("ratio to 3 nodes", "piccolo", "growth"),
+]
+CACHE_FAILOVER = [
+    figure("until all keys answer, s", "piccolo", "seconds"),
+    figure("longest read, s", "piccolo", "read_seconds"),
+]
 REBALANCING = [
     figure("total, s", "piccolo", "seconds", 1),
     figure("migrating, s", "piccolo", "migrating_seconds", 1),
@@ -151,6 +159,10 @@ SECTIONS = {
     "replicated": Section(
         [Run("replicated", "--nodes 3 6 12 --keys 100000 --calls 60000 --rounds 3", TINY)],
         [Table("workload", REPLICATED)],
+    ),
+    "cache": Section(
+        [Run("cache", "--nodes 3 4 6 --keys 100000 --calls 300000 --rounds 3", TINY)],
+        [Table("workload", CPU), Table("cache", CACHE_CAPACITY), Table("fault", CACHE_FAILOVER)],
     ),
     "persistence": Section(
         # Fewer calls would not fill the WAL enough to start a rewrite.
