@@ -20,6 +20,8 @@ use crate::acl::{DEFAULT_USER, RuleDefaults, User};
 /// The most bytes of rules for which a shard keeps the parsed users.
 const CACHED_RULE_BYTES_MAX: usize = 256 << 10;
 
+const NEEDS_DEL_ERROR: &str = "NOPERM In a script, an empty pointer needs the permission for DEL";
+
 /// The user and the address of a script's client.
 #[derive(Clone, Debug)]
 pub struct Caller {
@@ -79,6 +81,14 @@ impl Caller {
         Actor { user: self.user().map_or(DEFAULT_USER, User::name), address: self.address }
     }
 
+    /// Whether a call of the script passes [`Self::check`].
+    #[inline]
+    pub(super) fn allows(&self, command: &Command, args: &Args<'_>) -> bool {
+        self.user().is_none_or(|it| {
+            it.allows(command, args) && it.required_option(command, args).is_none()
+        })
+    }
+
     /// Checks a call of the script, and records a refusal.
     #[inline]
     pub(super) fn check(
@@ -88,12 +98,14 @@ impl Caller {
         audit: &Audit,
         now: UnixMillis,
     ) -> Result<(), Cow<'static, str>> {
-        let Some(user) = self.user().filter(|it| !it.allows(command, args)) else { return Ok(()) };
+        let Some(user) = self.user().filter(|_| !self.allows(command, args)) else { return Ok(()) };
         user.check(command, args).map_err(|denial| {
             let (actor, client_info) = (self.actor(), self.client_info());
             audit.record_refusal(Refusal { actor, denial, context: "lua", client_info }, now);
-            denial.script_error(actor.user).into()
-        })
+            denial.script_error(actor.user)
+        })?;
+        // Only a client's own command gets the option that spares a key of another type.
+        user.required_option(command, args).map_or(Ok(()), |_| Err(NEEDS_DEL_ERROR.into()))
     }
 
     /// What the leader knows of the client. Parsers of CLIENT INFO require the numeric fields.

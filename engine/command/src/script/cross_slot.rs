@@ -449,9 +449,7 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
             bytes.extend_from_slice(word);
         }
         let (args, run) = (Args::new(&bytes, &spans), &mut *self.local.script_run);
-        let allowed = lookup::resolve(&args)
-            .ok()
-            .filter(|it| run.caller.user().is_none_or(|user| user.allows(it, &args)));
+        let allowed = lookup::resolve(&args).ok().filter(|it| run.caller.allows(it, &args));
         // Statistics and the audit log record refusals and flushes at once.
         let is_recorded = allowed.is_none_or(|it| matches!(it.place, Sweep(_)) && it.is_write());
         if is_recorded && self.certainty != Certainty::Final {

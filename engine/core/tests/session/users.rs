@@ -188,6 +188,22 @@ fn a_command_with_a_pointer_removes_another_type_only_with_del_or_its_own_grant(
 }
 
 #[test]
+fn a_script_removes_another_type_with_a_pointer_only_with_del() {
+    for call in ["'PICCOLO.JSON.DEL', KEYS[1], ''", "'PICCOLO.JSON.SET', KEYS[1], '', 1"] {
+        for keys in ["1 jobs", "2 jobs other"] {
+            for (rules, is_removed) in [("", false), ("+del", true)] {
+                let mut node = Node::new(None);
+                let user = node.user_with(format!("~* +@json +eval {rules}").trim());
+                node.admin("RPUSH jobs 1");
+                let reply = node.call(user, &format!("EVAL \"return redis.call({call})\" {keys}"));
+                assert_eq!(reply.starts_with("-NOPERM"), !is_removed, "{keys} {rules}: {reply}");
+                assert_eq!(node.admin("TYPE jobs") != "+list", is_removed, "{keys} {rules}");
+            }
+        }
+    }
+}
+
+#[test]
 fn a_command_with_a_pointer_obeys_the_denial_of_a_command_for_ttls() {
     let mut node = Node::new(None);
     let user = node.user_with("~* +@all -@keyspace");
