@@ -294,9 +294,11 @@ fn handle_remove_member(
         return problem(StatusCode::NOT_FOUND, &detail);
     };
     let needs_disk = || status.disk.is_some() && RecoveryReply::of(status).is_needed();
+    // Both halves of a cache serve, although the one with the lowest name counts as a majority.
+    let is_cache_blocked = || view.diagnostics().cache.is_some_and(|it| !it.awaited.is_empty());
     let refusal = match member.state {
         MemberState::Dead if query == Some(FORCE_REMOVAL_QUERY) => None,
-        MemberState::Dead if !status.majority => Some(NO_MAJORITY_MESSAGE),
+        MemberState::Dead if !status.majority || is_cache_blocked() => Some(NO_MAJORITY_MESSAGE),
         MemberState::Dead => needs_disk().then_some(DEAD_NODE_DISK_NEEDED_MESSAGE),
         MemberState::Left => Some("has left already"),
         MemberState::Stopped if member.lapsed || is_fully_served(status, view) => None,

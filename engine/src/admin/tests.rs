@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use piccolo_admin_api::cache::CacheStatus;
 use piccolo_admin_api::status::{
     MemberState, MemberStatus, MovesHealth, NodeHealth, RangeStatus, ReactorCounts, ShardStatus,
     SlotRangeStatus,
@@ -365,6 +366,19 @@ fn only_the_dead_are_removed() {
     assert_eq!(admin.requests.pop(), None);
     assert_eq!(admin.request("DELETE", "/v1/cluster/members/ben?force=true").status, 202);
     assert_eq!(admin.requests.pop(), Some(AdminRequest::Remove("ben".into())));
+}
+
+#[test]
+fn half_of_a_cache_removes_the_other_half_only_by_force() {
+    let admin = Admin::start(Limits::default());
+    let members = vec![member("ben", MemberState::Dead)];
+    admin.view.publish(Status { members, majority: true, ..status() });
+    for (awaited, answer) in [(vec![], 202), (vec!["ben".into()], 409)] {
+        let cache = Some(CacheStatus { has_lease: true, awaited, ..CacheStatus::default() });
+        admin.view.publish_diagnostics(Diagnostics { cache, ..Default::default() });
+        assert_eq!(admin.request("DELETE", "/v1/cluster/members/ben").status, answer);
+    }
+    assert_eq!(admin.request("DELETE", "/v1/cluster/members/ben?force=true").status, 202);
 }
 
 #[test]
