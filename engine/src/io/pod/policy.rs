@@ -126,12 +126,14 @@ impl Termination {
 pub(super) struct Identity {
     pub(super) set: String,
     pub(super) ordinal: u32,
+    /// The set's nodes run with `--cache`.
+    pub(super) is_cache: bool,
 }
 
 impl Identity {
     /// `None` unless a pod of this set can have that name.
-    pub(super) fn new(set: &str, name: &str) -> Option<Self> {
-        Some(Self { set: set.to_owned(), ordinal: parse_ordinal(set, name)? })
+    pub(super) fn new(set: &str, name: &str, is_cache: bool) -> Option<Self> {
+        Some(Self { set: set.to_owned(), ordinal: parse_ordinal(set, name)?, is_cache })
     }
 
     pub(super) fn name(&self) -> String {
@@ -223,7 +225,13 @@ impl Identity {
                 } else if is_scaling_in || running.iter().any(is_ahead) {
                     Step::Wait("another pod stops first")
                 } else {
-                    stop_if_safe(status, ordinals.len(), SAFE_TIME_MIN, stays_running)
+                    stop_if_safe(
+                        status,
+                        self.is_cache,
+                        ordinals.len(),
+                        SAFE_TIME_MIN,
+                        stays_running,
+                    )
                 };
                 let lacks_pod = ordinals.clone().any(|it| !is_terminating.contains_key(&it));
                 if matches!(step, Step::Wait(_)) && are_all_deleted && lacks_pod {
@@ -239,7 +247,7 @@ impl Identity {
                 let ahead =
                     members.clone().filter(|it| self.ordinal_of(&it.name) > Some(self.ordinal));
                 let delay = UNAVAILABLE_TIME_MIN + TURN_TIME * ahead.count() as u32;
-                stop_if_safe(status, members.count(), delay, |_| false)
+                stop_if_safe(status, self.is_cache, members.count(), delay, |_| false)
             }
         }
     }
@@ -266,6 +274,7 @@ fn may_be_needed(status: &Status, reason: Unavailable) -> bool {
 /// `stays_running` says which leaving members keep their replicas for now.
 fn stop_if_safe(
     status: &Status,
+    is_cache: bool,
     pod_count: usize,
     delay: Duration,
     stays_running: impl Fn(&str) -> bool,
@@ -275,8 +284,9 @@ fn stop_if_safe(
         it.state == MemberState::Suspect
             || it.state == MemberState::Leaving && !stays_running(&it.name)
     };
-    // With fewer pods than replicas, waiting for more than all pods would never end.
-    let is_complete = if pod_count < status.copies as usize {
+    // With fewer pods than replicas, waiting for more than all pods would never end. A cache lacks
+    // no replica while a pod is away, but it lacks that pod's memory.
+    let is_complete = if is_cache || pod_count < status.copies as usize {
         cluster.nodes.iter().filter(|node| node.ready).count() >= pod_count
     } else {
         cluster.slots_short_of_copies == 0
@@ -285,6 +295,8 @@ fn stop_if_safe(
         Step::Wait("another member is stopping, or does not answer")
     } else if is_complete && serves_every_slot(&cluster) {
         Step::Stop(delay, "no replica is missing")
+    } else if is_cache {
+        Step::Wait("the cache needs the memory of a pod that is not ready: see `piccolo status`")
     } else {
         Step::Wait("slots lack replicas, and may need it for a majority: see `piccolo status`")
     }

@@ -31,7 +31,7 @@ impl Pod {
             return Err(NodeError::ZoneLabel);
         }
         let Some(set) = &given.stateful_set else { return Ok(None) };
-        let identity = Identity::new(set, &config.name)
+        let identity = Identity::new(set, &config.name, given.is_cache())
             .ok_or_else(|| NodeError::PodName { set: set.clone() })?;
         let account = given.with_defaults().service_account.unwrap_or_default();
         let (api, has_worker_flag) = (Api::from_environment(&account)?, given.worker.is_some());

@@ -37,7 +37,7 @@ fn restart(replicas: u32, deleted: &[u32]) -> Intent {
 }
 
 fn pod(ordinal: u32) -> Identity {
-    Identity { set: "db".into(), ordinal }
+    Identity { set: "db".into(), ordinal, is_cache: false }
 }
 
 /// After how long the serving pod stops; `None` if it does not.
@@ -63,6 +63,16 @@ fn a_pod_stops_only_while_no_replica_is_missing_or_about_to_be() {
     assert_eq!(delay(&[Alive, Alive, Alive, Dead], 0), Some(SAFE_TIME_MIN));
     for (state, short) in [(Alive, 1), (Dead, 1), (Leaving, 0), (Suspect, 0)] {
         assert_eq!(delay(&[Alive, Alive, Alive, state], short), None, "{state:?}");
+    }
+}
+
+#[test]
+fn a_pod_of_a_cache_waits_until_the_previous_one_is_back() {
+    let pod = Identity { is_cache: true, ..pod(1) };
+    for (previous, stops) in [(Stopped, false), (Alive, true)] {
+        let status = Status { copies: 1, ..cluster(&[Alive, Alive, previous], 0) };
+        let step = pod.next_step(&restart(3, &[0, 1]), &status, None, false);
+        assert_eq!(matches!(step, Step::Stop(..)), stops, "{step}");
     }
 }
 
