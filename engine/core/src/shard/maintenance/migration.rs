@@ -232,9 +232,7 @@ impl Migrations {
         if !self.queue.has_startable_migration() {
             return;
         }
-        if env.context.target.placement.replicas() == 1
-            && slots.is_stopping_without_disk(&env.context)
-        {
+        if env.context.is_cache() && slots.is_stopping_without_disk(&env.context) {
             // The keys that are still here at the end of `--drain` are lost.
             self.queue.step_throttle.refill();
         }

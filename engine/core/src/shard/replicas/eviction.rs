@@ -465,11 +465,10 @@ pub(crate) fn exceeds_limit_by(context: &Context, bytes: usize) -> bool {
         || members.full.values().any(|percent| *percent as usize > percent_max())
 }
 
-/// Whether leaders evict for full followers. With one replica, only a migrating slot has a
+/// Whether leaders evict for full followers. In a cache, only a migrating slot has a
 /// follower, and those few slots would lose all their keys, however popular.
 pub(crate) fn evicts_for_peers(context: &Context) -> bool {
-    let placement = &context.target.placement;
-    placement.replicas() > 1 || placement.candidates().is_empty()
+    !context.is_cache()
 }
 
 /// Whether this shard may have to evict for another node.

@@ -128,7 +128,7 @@ fn the_progress_of_a_join_counts_each_slot_once_and_the_missing_bytes() {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_stopping_node_hands_its_only_replicas_to_full_caches_without_pauses() {
     const LIMIT_BYTES: usize = 12 << 20;
-    let mut world = World::with_replicas(0, &[1, 2, 1], 1);
+    let mut world = World::cache(0, &[1, 2, 1], false);
     world.hosts.iter_mut().for_each(|host| host.memory = (LIMIT_BYTES, Policy::AllLru));
     start_all(&mut world, 3);
     world.settle(60 * SECOND);

@@ -219,7 +219,7 @@ impl SnapshotSender {
 
     /// Whether a snapshot must pause because its receiver is full, and eviction is slower than
     /// slots arrive. Eviction is driven by the receiver's usage reports, so a little is sent
-    /// anyway. With one replica the receiver evicts by itself, and gets a pause only if it lags.
+    /// anyway. In a cache the receiver evicts by itself, and gets a pause only if it lags.
     fn waits_for_full_receiver(&mut self, context: &Context, node: NodeId) -> bool {
         let (policy, now) = (context.memory.policy, context.now.moment);
         let percent_max = if evicts_for_peers(context) { 100 } else { URGENT_ABOVE_PERCENT };
