@@ -30,7 +30,8 @@ const LOOP_CALLS_MAX: usize = 16;
 pub(crate) enum Mode {
     #[default]
     Guesses,
-    /// It waits for each. So it starts only in an exact pass, and never runs again.
+    /// It waits for each, and so starts only in an exact pass. It runs again only if a slot
+    /// refuses a call.
     Waits,
     /// The same with `Run` steps, which are not remembered, and may have any size.
     Steps,
