@@ -57,7 +57,7 @@ macro_rules! settings_table {
     "standalone": flag(CLUSTER, "").omitted_if_unset(), given standalone: bool;
     /// Keep one replica of each key, evict, and continue without the keys of a failed node; all
     /// nodes need it
-    "cache": flag(CLUSTER, "").omitted_if_unset(), given cache: bool;
+    "cache": flag(DATA, "").omitted_if_unset(), given cache: bool;
     /// This machine's host name or IP address; makes the node reachable from other machines
     "host": flag(CLUSTER, "HOST").omitted_if_unset()
         .common("Name or IP address at which others reach this node"), given host: Host;
