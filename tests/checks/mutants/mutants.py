@@ -1062,10 +1062,10 @@ CACHE_STATE = [
     Mutant("half of a cache changes users", "engine/core/src/register/replica/quorum.rs",
            "list.len() / 2 + 1", "list.len().div_ceil(2)",
            operating("cache_state::neither_half_deletes")),
-    Mutant("older libraries replace a copy", SHARD + "features/scripts/code_copy.rs",
+    Mutant("older libraries replace a copy", SHARD + "features/scripts/leader/code_copy.rs",
            "it.revision > self", "it.revision != self",
            unit("core", "code_copy::")),
-    Mutant("flushed scripts are merged", SHARD + "features/scripts/code_copy.rs",
+    Mutant("flushed scripts are merged", SHARD + "features/scripts/leader/code_copy.rs",
            "|it| it.generation >= self.generation", "|_| true",
            unit("core", "code_copy::")),
 ]

@@ -1,6 +1,5 @@
 //! Scripts and function libraries.
 
-pub(crate) mod code_copy;
 pub(crate) mod code_exchange;
 pub(crate) mod dispatch;
 pub(crate) mod functions;

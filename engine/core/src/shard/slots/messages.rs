@@ -11,7 +11,7 @@ use crate::shard::features::blocking::leader::peeks::peek_keys;
 use crate::shard::features::blocking::leader::rounds::add_round_request;
 use crate::shard::features::keyspace::leader::sweeps::{count_keys, list_keys, sweep_shard};
 use crate::shard::features::messaging::leader::add_wait_in_slots;
-use crate::shard::features::pubsub::resubscription;
+use crate::shard::features::pubsub::leader::resubscription::end_resubscription;
 use crate::shard::features::transactions::leader::locks::renew_all;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use crate::shard::protocol::Kind;
@@ -152,7 +152,7 @@ impl Slots {
                 Some(ShardMessage::Swept(sweep_shard(self, env, &sweep)))
             }
             Some(ShardMessage::EndResubscription(era)) => {
-                led_slot.map(|slot| resubscription::end_at_leader(self, env, (slot, era), sender))
+                led_slot.map(|slot| end_resubscription(self, env, (slot, era), sender))
             }
             Some(ShardMessage::Code(message)) if led_slot.is_none() => {
                 Some(ShardMessage::Code(self.code_copy.handle(message)))

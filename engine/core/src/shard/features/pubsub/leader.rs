@@ -3,6 +3,8 @@
 //!
 //! A leader transfer waits briefly for them, so that the next leader's messages do not overtake.
 
+pub(crate) mod resubscription;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

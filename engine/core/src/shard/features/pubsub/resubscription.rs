@@ -3,14 +3,10 @@
 
 use std::time::Duration;
 
-use piccolo_command::pubsub::directory::{self, ShardAddress};
 use piccolo_schema::ids::{Era, Slot};
 use piccolo_schema::shard_message::ShardMessage;
 
-use crate::shard::env::ShardEnv;
-use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::{Messaging, with_messaging};
-use crate::shard::features::transactions::leader::stored::in_system_database;
 use crate::shard::protocol::message;
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
@@ -37,23 +33,4 @@ pub(crate) async fn resubscribe(slot: Slot, era: Era, knew_earlier_era: bool) {
         }
         wait::until(task::now().moment + RETRY_INTERVAL).await;
     }
-}
-
-/// Answers [`ShardMessage::EndResubscription`] as the slot's leader.
-pub(crate) fn end_at_leader(
-    replicas: &mut Replicas,
-    env: &mut ShardEnv,
-    (slot, era): (Slot, Era),
-    shard: ShardAddress,
-) -> ShardMessage {
-    let mut was_listed = true;
-    // In a later era, the entries are lost again, and the shard will start over.
-    if replicas.group(slot).is_some_and(|it| it.era() == era) {
-        replicas.mutate_and_replicate(env, replicas.slot_index(slot), |keyspace| {
-            in_system_database(keyspace, |it| {
-                was_listed = directory::end_resubscription(it, shard);
-            });
-        });
-    }
-    ShardMessage::ResubscriptionEnded(was_listed)
 }

@@ -1,15 +1,14 @@
-//! The tasks that keep the [copies](super::code_copy) of a cache's nodes current, and that restore
-//! lost libraries from them. `docs/internals/cache-state.md` has the rules.
+//! The tasks that keep the [copies](super::leader::code_copy) of a cache's nodes current, and that
+//! restore lost libraries from them. `docs/internals/cache-state.md` has the rules.
 
 use std::time::Duration;
 
 use piccolo_command::function::stored;
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::script::cache::ScriptSha;
-use piccolo_schema::ids::{NodeId, Version};
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::shard_message::code::{CodeMessage, Libraries, Revision};
-use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Keyspace;
 
 use crate::shard::features::transactions::leader::stored::in_system_database;
@@ -23,24 +22,6 @@ use crate::shard::runtime::{call, task};
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 /// How long SCRIPT LOAD and SCRIPT FLUSH wait for a node. A slower one catches up by comparison.
 const SCRIPT_WAIT_MAX: Duration = Duration::from_millis(300);
-
-/// The state of these tasks, in the first shard of a node.
-#[derive(Debug, Default)]
-pub(super) struct CodeExchange {
-    /// The last revision that this shard, as the leader, has copied to a majority.
-    copied: Revision,
-    /// A task copies or restores the libraries.
-    is_busy: bool,
-    next_comparison_at: Moment,
-    comparison_count: usize,
-}
-
-impl CodeExchange {
-    /// Whether these libraries outlast a crash, so that shards may get leases on them.
-    pub(super) fn is_copied(&self, revision: Revision) -> bool {
-        revision.1 == Version::ZERO || revision == self.copied
-    }
-}
 
 /// Starts the tasks that are due in the first shard of a cache node.
 pub(super) fn tick(io: &mut ShardIo<'_>) {

@@ -1,6 +1,8 @@
 //! The slots' part in leases on the function libraries: the leader of the libraries' slot grants
 //! them, and any leader sends back a function's request while its shard has none.
 
+pub(crate) mod code_copy;
+
 use std::collections::VecDeque;
 
 use piccolo_command::Command;
@@ -10,9 +12,10 @@ use piccolo_command::run::any_command;
 use piccolo_command::script::ScriptingState;
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{FUNCTIONS, has};
-use piccolo_schema::ids::{Era, Slot, Term};
+use piccolo_schema::ids::{Era, Slot, Term, Version};
+use piccolo_schema::shard_message::code::Revision;
+use piccolo_schema::time::Moment;
 
-use super::code_exchange::CodeExchange;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
@@ -27,6 +30,24 @@ pub(crate) struct LibraryLeases {
     /// The leases of the last term in which this shard has served the libraries' slot.
     grantor: Option<((Era, Term), Grantor)>,
     pub(super) exchange: CodeExchange,
+}
+
+/// The state of the tasks that copy the libraries, in the first shard of a cache node.
+#[derive(Debug, Default)]
+pub(super) struct CodeExchange {
+    /// The last revision that this shard, as the leader, has copied to a majority.
+    pub(super) copied: Revision,
+    /// A task copies or restores the libraries.
+    pub(super) is_busy: bool,
+    pub(super) next_comparison_at: Moment,
+    pub(super) comparison_count: usize,
+}
+
+impl CodeExchange {
+    /// Whether these libraries outlast a crash, so that shards may get leases on them.
+    pub(super) fn is_copied(&self, revision: Revision) -> bool {
+        revision.1 == Version::ZERO || revision == self.copied
+    }
 }
 
 impl LibraryLeases {

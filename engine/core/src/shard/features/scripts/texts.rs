@@ -1,6 +1,6 @@
 //! Stores and looks up script texts. They are keys in a database of their own, so they are
 //! replicated, migrated and written to the WAL like other keys. In a cache, each node also has a
-//! [copy](super::code_copy).
+//! [copy](super::leader::code_copy).
 
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@ const OVERHEAD_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct CodeCopy {
-    pub(super) libraries: Libraries,
+    pub(crate) libraries: Libraries,
     /// See [`Scripts::generation`].
     generation: u64,
     scripts: BTreeMap<ScriptSha, Vec<u8>>,
@@ -24,7 +24,7 @@ pub(crate) struct CodeCopy {
 
 impl CodeCopy {
     /// The request for what another node has, and this one lacks.
-    pub(super) fn fetch_request(&self) -> CodeMessage {
+    pub(crate) fn fetch_request(&self) -> CodeMessage {
         CodeMessage::Fetch(self.libraries.revision, self.scripts_digest())
     }
 
