@@ -103,10 +103,7 @@ pub fn node_report(
     let waiting =
         if moving + queued == 0 { 0 } else { queued.max(work.slots.saturating_sub(moving)) };
     let left = PendingMigrations { moving, waiting, elsewhere };
-    let moved = MigrationTotals {
-        slots: sum(|shared| &shared.slots_moved),
-        bytes: sum(|shared| &shared.snapshot_bytes),
-    };
+    let moved = MigrationTotals { slots: work.finished_slots, bytes: sum(|it| &it.snapshot_bytes) };
     let (moved, time_left) = progress.update_with_sizes(now, left, moved, work);
     let mut databases = [(0, 0); _];
     for (reported, database) in databases.iter_mut().zip(Database::whole()) {

@@ -66,6 +66,9 @@ pub(crate) struct MigrationWork {
     pub(crate) replicas: u64,
     /// The size of those replicas.
     pub(crate) bytes: u64,
+    /// The migrations that have ended since the node started. It is reported together with `slots`,
+    /// or a slot could count as both moved and waiting.
+    pub(crate) finished_slots: u64,
     /// The size of the replicas that are no longer missing, since the node started.
     pub(crate) finished_bytes: u64,
 }
@@ -160,6 +163,7 @@ impl ShardReports {
             slots: self.sum(|it| it.migrations.slots),
             replicas: self.sum(|it| it.migrations.replicas),
             bytes: self.sum(|it| it.migrations.bytes),
+            finished_slots: self.sum(|it| it.migrations.finished_slots),
             finished_bytes: self.sum(|it| it.migrations.finished_bytes),
         }
     }

@@ -112,8 +112,6 @@ pub(crate) struct Counters {
     pub(crate) slots_with_data_loss: u64,
     /// Slots of a cache that were recreated empty here.
     pub(crate) cache_slots_recreated: u64,
-    /// Completed slot migrations.
-    pub(crate) migrations_completed: u64,
     pub(crate) snapshots_sent: u64,
     pub(crate) snapshot_bytes_sent: u64,
     /// How many of `commands` could not be answered immediately.
@@ -378,7 +376,6 @@ impl SharedCounters {
         self.slots_led.set(counters.slots_led);
         self.slots_lost.set(counters.slots_with_data_loss);
         self.cache_slots_recreated.set(counters.cache_slots_recreated);
-        self.slots_moved.set(counters.migrations_completed);
         self.snapshots.set(counters.snapshots_sent);
         self.snapshot_bytes.set(counters.snapshot_bytes_sent);
         self.connections.set(counters.open_client_connections);
@@ -449,6 +446,7 @@ impl SharedCounters {
         report.sole_replicas = self.slots_sole.get();
         report.missing_slots = self.slots_missing.get();
         report.unrouted_slots = self.slots_unrouted.get();
+        report.migrations.finished_slots = self.slots_moved.get();
         report.followers_behind = self.followers_behind.items();
         report.memory_bytes_max = self.memory_bytes_max.get();
         report.evicts = self.evicts.get() > 0;

@@ -174,7 +174,7 @@ impl Migrations {
     /// Checks up to `CHECKS_PER_TURN_MAX` marked slots, and queues those that should migrate as
     /// urgent, non-urgent or blocked.
     #[inline(never)]
-    fn queue_marked_slots(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
+    fn queue_marked_slots(&mut self, slots: &mut Replicas, env: &ShardEnv) {
         for _ in 0..CHECKS_PER_TURN_MAX {
             let Some(slot) = slots.pending_checks.slots_to_check_for_migration.pop() else {
                 return;

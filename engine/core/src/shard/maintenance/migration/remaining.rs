@@ -37,7 +37,7 @@ impl RemainingWork {
     pub(super) fn update(
         &mut self,
         slots: &Replicas,
-        env: &mut ShardEnv,
+        env: &ShardEnv,
         slot: Slot,
         step: Option<Step>,
     ) {
@@ -58,7 +58,7 @@ impl RemainingWork {
                 false
             }
         };
-        env.context.counters.migrations_completed += u64::from(is_completed);
+        self.totals.finished_slots += u64::from(is_completed);
     }
 
     /// Forgets all slots, because the target has changed.
