@@ -28,7 +28,7 @@ mod workers;
 use std::ops::Range;
 use std::time::Duration;
 
-use piccolo_admin_api::verdict::Grade;
+use piccolo_admin_api::verdict::{Grade, TWO_REPLICAS_WARNING};
 use piccolo_core::node::Persistence;
 use piccolo_schema::ids::Slot;
 use piccolo_sim::status_check::StatusCheck;
@@ -63,12 +63,14 @@ fn status_at(world: &mut World, host: usize) -> (Grade, String) {
     (verdict.state, texts.join("\n"))
 }
 
-/// Runs until the cluster settles. Within two more seconds, every node's status must be OK.
+/// Runs until the cluster settles. Within two more seconds, every node's status must be OK, with no
+/// finding but the one that two replicas always have.
 fn settle_and_assert_ok(world: &mut World) {
     world.run(2 * SECOND);
     world.settle(120 * SECOND);
     world.run_until("every node says OK and ready", 2 * SECOND, |world| {
-        let healthy = (Grade::Ok, String::new());
+        let findings = if world.hosts[0].replicas == 2 { TWO_REPLICAS_WARNING } else { "" };
+        let healthy = (Grade::Ok, findings.to_string());
         world.running().into_iter().all(|host| status_at(world, host) == healthy)
     });
 }
