@@ -26,6 +26,7 @@ impl GivenSettings {
                 "a cache keeps no keys on disk: use --members-dir for its members, users and \
                  settings",
             ),
+            (self.sync.is_some(), "sync", "a cache keeps no keys on disk: remove --sync"),
             (
                 self.replicas.is_some_and(|count| count != 1),
                 "replicas",

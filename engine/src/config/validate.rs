@@ -134,8 +134,8 @@ fn validate_disk_settings(settings: &GivenSettings) -> Result<Option<DiskSetting
         }
     }
     match (&settings.data_dir, settings.sync) {
-        (None, None) => Ok(None),
-        (None, Some(_)) => Err(ConfigError::SyncWithoutDataDir),
+        (None, Some(_)) if !settings.is_cache() => Err(ConfigError::SyncWithoutDataDir),
+        (None, _) => Ok(None),
         (Some(_), _) if settings.members_dir.is_some() => Err(ConfigError::TwoDirectories),
         (Some(path), sync) => {
             Ok(Some(DiskSettings { path: path.clone(), sync: sync.unwrap_or_default() }))

@@ -23,7 +23,9 @@ fn a_cache_has_one_replica_and_evicts_unless_told_otherwise() {
 
 #[test]
 fn a_cache_refuses_disks_replicas_and_earlier_releases() {
-    for (flag, value) in [("data-dir", "d"), ("replicas", "3"), ("compatible-with", "0.5.0")] {
+    for (flag, value) in
+        [("data-dir", "d"), ("sync", "always"), ("replicas", "3"), ("compatible-with", "0.5.0")]
+    {
         let error = load(&format!("--create --cache --{flag} {value}")).unwrap_err();
         assert!(error.to_string().starts_with(&format!("--cache excludes --{flag},")), "{error}");
         assert_eq!(error.exit_code(), 2);
