@@ -95,7 +95,9 @@ impl Forecast<'_> {
         let bytes = |node: &Node<'_>| {
             if node.health.evicts { node.assigned.bytes } else { node.bytes_with(node.assigned) }
         };
-        let has_data = holders().any(|(node, _)| bytes(node) >= REPRESENTATIVE_BYTES_MIN);
+        // An application that uses single-slot databases will store its further keys there too.
+        let has_data = holders().any(|(node, _)| bytes(node) >= REPRESENTATIVE_BYTES_MIN)
+            || self.sizes.databases.iter().any(|(_, size)| size.bytes > self.sizes.spread_bytes);
         let has_limits = holders().all(|(node, _)| node.health.memory_limit_bytes > 0);
         // The node with the least data for each slot is taken to have no oversized slot.
         let mean = self.sizes.spread_bytes as f64 / f64::from(Slot::COUNT);

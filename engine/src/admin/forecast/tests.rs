@@ -275,6 +275,16 @@ fn no_node_is_advised_for_data_in_one_slot() {
     }
 }
 
+#[test]
+fn no_node_is_advised_for_a_few_keys_in_a_single_slot_database() {
+    let (mut status, bytes) = (cluster("---", 0), 1000);
+    status.nodes[0].databases =
+        vec![WholeDatabase { number: 16, keys: 1, bytes, room_bytes: None }];
+    fill_slot(&mut status, Database::new(16).unwrap().slot().unwrap(), bytes);
+    let Growth { nodes, text, .. } = growth(&status);
+    assert!(nodes == 0 && text.starts_with("more nodes do not help, since 100 %"), "{text}");
+}
+
 /// A cluster as [`cluster`], with one replica and eviction.
 fn cache(zones: &str) -> Status {
     evicting(place(Status { copies: 1, ..cluster(zones, 0) }, 100))
