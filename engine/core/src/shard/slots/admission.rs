@@ -77,20 +77,20 @@ impl Slots {
     }
 
     /// Whether a request touches a [held key](holds). It stops waiting after half of its time,
-    /// because each of thousands of pushes before it may wake a client. A step that locks keeps
-    /// waiting, since those of a submitted transaction have less time from the start.
+    /// because each of thousands of pushes before it may wake a client. A step of an attempt
+    /// keeps waiting, since those of a batch have less time from the start.
     pub(super) fn awaits_woken_client(
         &self,
         env: &ShardEnv,
         slot_index: usize,
         work: &SlotWorkRequest<'_>,
     ) -> bool {
-        let takes_locks = || {
-            work.head.kind == Kind::Step
-                && Step::decode(work.body).is_some_and(|it| it.takes_locks())
+        let is_of_attempt = || {
+            work.head.kind == Kind::Step && !matches!(Step::decode(work.body), Some(Step::Try(_)))
         };
         self.local_slots[slot_index].may_have_held_keys()
-            && (work.head.deadline > env.context.now.moment + self.leader_wait / 2 || takes_locks())
+            && (work.head.deadline > env.context.now.moment + self.leader_wait / 2
+                || is_of_attempt())
             && holds::footprint_of(work).is_some_and(|it| holds::is_held(self, work.head.slot, &it))
             && !holds::is_return_in_round(self, work)
     }

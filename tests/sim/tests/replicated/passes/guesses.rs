@@ -242,6 +242,29 @@ fn blocked_clients_pop_between_scripts_in_their_order() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_pipelined_script_does_not_count_the_list_of_a_woken_client() {
+    let push = "redis.call('SET', KEYS[2], 1) return redis.call('RPUSH', KEYS[1], 'job')";
+    let count = "redis.call('GET', KEYS[1]) redis.call('GET', KEYS[2]) \
+        return {#redis.call('KEYS', 'queue*'), redis.call('DBSIZE')}";
+    let mut cluster = Cluster::deployed(NODES, 1);
+    let [clients, workers] = [NODES; 2].map(|count| cluster.connect(count));
+    // The second script can then reach the list before the woken client does.
+    cluster.world.network.conditions.delay_micros = (50, 5000);
+    for queue in (0..KEYS).map(|number| format!("queue{number}")) {
+        let pipeline = [eval(push, &format!("2 {queue} a")), eval(count, "2 a b")];
+        for (client, worker) in clients.iter().flat_map(|it| workers.iter().map(|by| (*it, *by))) {
+            cluster.send(worker, &[format!("BLPOP {queue} 0")]);
+            cluster.world.run(PAUSE);
+            let replies = cluster.call_pipeline(client, &pipeline);
+            assert_eq!(numbers(&replies[1]), [0, 1], "{queue}, clients {client} and {worker}");
+            cluster.world.run(PAUSE);
+            assert_eq!(cluster.take_replies(worker).len(), 1);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_script_whose_replies_repeat_takes_one_round() {
     let source = "for _, key in ipairs(KEYS) do assert(redis.call('GET', key) == key) end";
     let mut cluster = Cluster::deployed(NODES, 1);
