@@ -1037,7 +1037,7 @@ CACHE_STATE = [
            "is_cache = env.context.is_cache()", "is_cache = false",
            operating("cache_state::a_deletion_that_no_other_node_has")),
     Mutant("copies on half of the nodes suffice", SHARD + "features/scripts/code_exchange.rs",
-           "> active().count()", ">= active().count()",
+           "includes), Tie::Lost)", "includes).chain([true]), Tie::Lost)",
            operating("cache_state::a_deletion_that_no_other_node_has")),
     Mutant("a restarted node fetches no code", SHARD + "features/scripts/code_exchange.rs",
            "    compare_if_due(io);", "",

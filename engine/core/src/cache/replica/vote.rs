@@ -107,7 +107,7 @@ impl ListReplica {
     }
 
     /// The list that follows the loss of a quorum. The lost nodes may have excluded any other, so
-    /// it admits all members anew, and they discard their slots.
+    /// it admits all members again, and they discard their slots.
     fn reset_list(&self) -> Arc<ActiveList> {
         let number = self.list.number + RESET_SKIPPED_NUMBERS;
         let nodes = self.membership.members.iter().map(|node| (*node, number)).collect();

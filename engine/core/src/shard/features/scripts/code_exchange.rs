@@ -11,6 +11,7 @@ use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::shard_message::code::{CodeMessage, Libraries, Revision};
 use piccolo_store::keyspace::Keyspace;
 
+use crate::quorum::{Tie, is_quorum};
 use crate::shard::features::transactions::leader::stored::in_system_database;
 use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::message::decode_answer;
@@ -115,8 +116,7 @@ async fn copy_libraries() {
 }
 
 fn is_majority(io: &ShardIo<'_>, includes: impl Fn(NodeId) -> bool) -> bool {
-    let active = || io.env.context.active_cache_nodes();
-    2 * active().filter(|node| includes(*node)).count() > active().count()
+    is_quorum(io.env.context.active_cache_nodes().map(includes), Tie::Lost)
 }
 
 /// Calls `access` with the system database of the libraries' slot, if this shard serves it.
