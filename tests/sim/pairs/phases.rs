@@ -183,8 +183,12 @@ impl Run {
             self.testbed.run(left.min(3 * SECOND));
             let is_healed = self.testbed.outcome.phase == Phase::Healed;
             if left.is_zero() || is_healed && self.is_settled() {
-                return self.probe();
+                break;
             }
+        }
+        self.probe();
+        if std::mem::take(&mut self.testbed.must_probe_again) {
+            self.wait_and_probe();
         }
     }
 
@@ -193,6 +197,7 @@ impl Run {
     }
 
     fn probe(&mut self) {
+        self.testbed.probed_at = self.testbed.world.time.now;
         let Testbed { world, faults, memory_limits, .. } = &self.testbed;
         let placements = [&self.placement, &Placement::of(world)];
         let is_full = |host: &usize| memory_limits[*host] + world.hosts[*host].memory.0 > 0;

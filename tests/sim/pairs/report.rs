@@ -45,6 +45,22 @@ pub(super) enum Kind {
     Panic,
 }
 
+impl Kind {
+    /// Whether a blocked link causes it, until the nodes have detected that link.
+    pub(super) fn is_unavailability(self) -> bool {
+        matches!(
+            self,
+            Self::Read
+                | Self::Write
+                | Self::LargeWrite
+                | Self::Transaction
+                | Self::Queue
+                | Self::PubSub
+                | Self::VerdictTooGood
+        )
+    }
+}
+
 /// A broken promise. It is displayed as one line.
 #[derive(Debug)]
 pub struct Violation {

@@ -1,7 +1,8 @@
 //! Runs a cluster and keeps faults in force. It also acts as the supervisor that restarts nodes,
 //! and as the operator who repeats a request until a node takes it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use piccolo_core::node::{Persistence, Stop};
@@ -57,8 +58,12 @@ pub(super) struct Testbed {
     /// For each host, the client that is setting a limit, and that limit.
     limit_requests: Vec<Option<(usize, usize)>>,
     goals: Vec<Goal>,
-    /// The links that have lost a large packet. Until then, their fault has no effect.
-    pub(super) blocked_links: BTreeSet<(usize, usize)>,
+    /// When each link first lost a large packet. Until then, its fault has no effect.
+    blocked_links: BTreeMap<(usize, usize), Moment>,
+    /// When the last round of probes began.
+    pub(super) probed_at: Moment,
+    /// A probe was the first large packet on its link, and has failed for that reason.
+    pub(super) must_probe_again: bool,
     next_tick: Moment,
     journaled_lines: usize,
 }
@@ -87,7 +92,9 @@ impl Testbed {
             memory_limits: vec![0; hosts],
             limit_requests: vec![None; hosts],
             goals: vec![Goal::Absent; hosts],
-            blocked_links: BTreeSet::new(),
+            blocked_links: BTreeMap::new(),
+            probed_at: Moment::NEVER,
+            must_probe_again: false,
             journaled_lines: 0,
         }
     }
@@ -105,6 +112,11 @@ impl Testbed {
 
     pub(super) fn has(&self, host: usize, condition: Condition) -> bool {
         self.faults.iter().any(|it| (it.host, it.condition) == (host, condition))
+    }
+
+    /// Whether a link has lost a large packet before the last round of probes.
+    pub(super) fn was_blocked(&self, link: (usize, usize)) -> bool {
+        self.blocked_links.get(&link).is_some_and(|at| *at <= self.probed_at)
     }
 
     /// The hosts that are yet to start, stop or leave.
@@ -254,7 +266,8 @@ impl Testbed {
             }
         }
         for link in self.world.network.links_blocked_by_size() {
-            if self.blocked_links.insert(link) {
+            if let Entry::Vacant(entry) = self.blocked_links.entry(link) {
+                entry.insert(self.world.time.now);
                 self.changed_at = self.world.time.now;
             }
         }
@@ -313,6 +326,11 @@ impl Testbed {
     }
 
     pub(super) fn report(&mut self, kind: Kind, text: String) {
+        if kind.is_unavailability() && self.blocked_links.values().any(|at| *at > self.probed_at) {
+            self.must_probe_again = true;
+            self.outcome.count("excepted: a link's first large packet", 1);
+            return self.note(&format!("excepted (a link's first large packet): {kind:?}: {text}"));
+        }
         self.note(&format!("VIOLATION {kind:?}: {text}"));
         self.outcome.add_violation(kind, text);
     }

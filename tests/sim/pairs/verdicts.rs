@@ -125,7 +125,7 @@ fn check_names(testbed: &mut Testbed, oracle: &Oracle, entry: usize, seen: &Expe
                 let visible =
                     links.iter().filter(|(from, to)| is_visible(*from) && is_visible(*to));
                 let has_effect = |link: &&(usize, usize)| {
-                    *condition != Condition::LargePackets || testbed.blocked_links.contains(link)
+                    *condition != Condition::LargePackets || testbed.was_blocked(**link)
                 };
                 let both_ways =
                     visible.filter(has_effect).flat_map(|&(from, to)| [(from, to), (to, from)]);
