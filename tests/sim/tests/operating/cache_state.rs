@@ -493,22 +493,23 @@ fn client_side_caches_drop_the_keys_of_a_node_that_is_cut_off() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn client_side_caches_drop_the_keys_that_their_own_node_discards() {
-    for_seeds("client_side_caches_drop_the_keys_that_their_own_node_discards", SEEDS, |seed| {
-        let world = &mut cache(seed, 2);
+fn client_side_caches_drop_the_keys_that_a_recreated_slot_lacks() {
+    for_seeds("client_side_caches_drop_the_keys_that_a_recreated_slot_lacks", SEEDS, |seed| {
+        let world = &mut cache(seed, 3);
         let key = key_at(world, 0);
         call(world, 0, &format!("SET {key} old"));
-        world.kill(1);
-        world.run(20 * SECOND);
-        let clients = ["ON", "ON BCAST"]
-            .map(|mode| listen(world, 0, &format!("HELLO 3; CLIENT TRACKING {mode}; GET {key}")));
-        world.remove(0, 1).expect("the member is dead");
-        settle(world);
-        call(world, 0, &format!("DEL {key}"));
-        world.run(SECOND);
-        for client in clients {
-            assert!(world.clients[client].replies.iter().any(|it| it.words()[0] == "invalidate"));
-        }
+        let client = listen(world, 1, &format!("HELLO 3; CLIENT TRACKING ON BCAST; GET {key}"));
+        world.kill(0);
+        // The lost link causes invalidations too, so those before the failover do not count.
+        world.run_until("the failover", 10 * SECOND, |world| {
+            let is_served = world.server_of(slot_of(key.as_bytes())).is_some();
+            if !is_served {
+                world.clients[client].replies.clear();
+            }
+            is_served
+        });
+        world.run(SECOND / 20);
+        assert!(world.clients[client].replies.iter().any(|it| it.words()[0] == "invalidate"));
     });
 }
 
