@@ -4,6 +4,7 @@ mod guesses;
 mod programs;
 mod round_trips;
 mod serial;
+mod slow_scripts;
 
 use std::time::Duration;
 

@@ -84,15 +84,16 @@ impl HotKeyWarning {
 impl Participant<'_> {
     /// Locks a slot in which no other attempt holds locks.
     pub(super) fn lock_whole_slot(&mut self, id: AttemptId) -> StepAnswer {
-        self.lock((id, 0), &Footprint::WholeSlot).err().unwrap_or(StepAnswer::Done)
+        let reserved = self.admit((id, 0), &Footprint::WholeSlot).map(LockHolder::reserve_slot);
+        reserved.err().unwrap_or(StepAnswer::Done)
     }
 
-    /// Takes the locks of the step with this number, or returns the answer that refuses the step.
-    fn lock(
+    /// Counts the step with this number if it may lock `footprint`, or returns its refusal.
+    fn admit(
         &mut self,
         (id, number): (AttemptId, u32),
         footprint: &Footprint<'_>,
-    ) -> Result<(), StepAnswer> {
+    ) -> Result<&mut LockHolder, StepAnswer> {
         wake_waiters(self.replicas, self.env);
         let is_awaited = is_held(self.replicas, self.slot, footprint);
         let has_waiters = self.local_slot().has_held_requests() || is_awaited;
@@ -104,7 +105,7 @@ impl Participant<'_> {
                 .map(|it| it.unlocked_part(footprint))
                 .is_some_and(|it| is_held(self.replicas, self.slot, &it));
         let locks = locks_mut(self.replicas, self.slot_index);
-        // New locks must not keep a request waiting that needs the whole slot, as a take does.
+        // New locks must not keep a request waiting that needs the whole slot, as a script does.
         let jumps_queue = has_waiters && !locks.holders.is_empty() && locks.holder(id).is_none();
         if jumps_queue || takes_element || locks.conflicts(footprint, Some(id)) {
             return Err(StepAnswer::Conflict);
@@ -123,8 +124,7 @@ impl Participant<'_> {
             .ok_or(StepAnswer::Lost)?;
         holder.steps.insert(number).then_some(()).ok_or(StepAnswer::Lost)?;
         holder.active_at = now.moment;
-        holder.lock(footprint);
-        Ok(())
+        Ok(holder)
     }
 
     /// Shows commands that depend on no guess to the slow log, and their conflict to the warning.
@@ -166,7 +166,7 @@ impl Participant<'_> {
         }
         let footprint = Footprint::of(kind, body);
         if mode != RunMode::Unlocked
-            && let Err(answer) = self.lock((id, number), &footprint)
+            && let Err(answer) = self.admit((id, number), &footprint).map(|it| it.lock(&footprint))
         {
             // Spares the coordinator an abort and a `Lock` step, which would be refused.
             let is_busy = answer == StepAnswer::Conflict && self.local_slot().is_lock_queue_full();
