@@ -326,7 +326,6 @@ impl Maintenance {
         }
         let published = context.own_shared_counters();
         published.slots_moving.set(self.migrations.in_progress() as u64);
-        published.slots_moved.set(self.migrations.queue.remaining.totals().finished_slots);
         published.slots_waiting.set(self.migrations.queue.waiting_count() as u64);
     }
 

@@ -432,6 +432,7 @@ impl SharedCounters {
         self.slots_sole.set(report.sole_replicas);
         self.slots_missing.set(report.missing_slots);
         self.slots_unrouted.set(report.unrouted_slots);
+        self.slots_moved.set(report.migrations.finished_slots);
         self.followers_behind.try_publish(&report.followers_behind);
         self.slots_read_only.set(report.census.read_only_slots);
         self.slots_under_replicated.set(report.census.under_replicated_slots);
