@@ -19,6 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for the change, in seconds; the node needs some 0.05.
 const PAUSE_RESUME_TIMEOUT_SECONDS: u64 = 5;
 
+const NO_MOVES: &str = "none in progress";
+
 /// The flags of `piccolo moves`.
 #[derive(Args, Debug, Clone)]
 pub struct MovesFlags {
@@ -70,7 +72,9 @@ pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
 /// Prints the overall progress, then a row for each node that sends slots.
 fn print_rebalancing_table(reply: &ExtendedMovesReply, out: &mut dyn Write) -> std::io::Result<()> {
     let ExtendedMovesReply { moves, missing } = reply;
-    writeln!(out, "{}", describe_progress(moves))?;
+    // Blocked slots lack replicas, but do not count as left.
+    let idle = if missing.replicas > 0 { "waiting to move slots" } else { NO_MOVES };
+    writeln!(out, "{}", describe_progress_or(moves, idle))?;
     if missing.replicas > 0 {
         let replicas = count_phrase(missing.replicas as usize, "replica", "replicas");
         writeln!(out, "still to copy: {replicas}, {}", bytes(missing.bytes))?;
@@ -95,9 +99,13 @@ fn print_rebalancing_table(reply: &ExtendedMovesReply, out: &mut dyn Write) -> s
 
 /// The progress of rebalancing, in one line.
 pub(super) fn describe_progress(moves: &MovesReply) -> String {
+    describe_progress_or(moves, NO_MOVES)
+}
+
+fn describe_progress_or(moves: &MovesReply, idle: &str) -> String {
     let MovesHealth { slots_left, slots_done, bytes_done, seconds_left } = moves.total;
     let text = if slots_left == 0 {
-        "none in progress".to_owned()
+        idle.to_owned()
     } else {
         let all = count_phrase((slots_left + slots_done) as usize, "slot", "slots");
         format!("{slots_done} of {all} moved, {} sent", bytes(bytes_done))

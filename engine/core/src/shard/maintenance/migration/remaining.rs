@@ -41,12 +41,18 @@ impl RemainingWork {
         slot: Slot,
         step: Option<Step>,
     ) {
+        let is_cache = env.context.is_cache();
         let is_completed = match step {
+            // In a cache, the receiver takes the last step of every migration, but sends nothing.
+            Some(_) if is_cache && stays_here(slots, env, slot) => {
+                self.replace(slot, None);
+                false
+            }
             Some(Step::Wait) => false,
             Some(Step::Settled) => self.replace(slot, None).is_some(),
             None => {
                 self.replace(slot, None).is_some_and(|it| it.replicas == 0)
-                    && stays_here(slots, env, slot)
+                    && (is_cache || stays_here(slots, env, slot))
             }
             Some(Step::Learn(node) | Step::Resync(node) | Step::Transfer(node))
                 if slots.presence_for_migration(env, slot, node) == Presence::Away =>
