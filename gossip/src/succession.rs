@@ -1,4 +1,4 @@
-//! Which instance may replace which under one name, if one of them is a durable voter.
+//! Which instance may replace which under one name, in a cache or if one is a durable voter.
 //!
 //! The upper bits of a generation count the takeovers of the name, and the rest is the instance's
 //! start time. So rosters store the counter, and every version orders updates by it. Only a member
@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::NodeId;
 
-use crate::member::Member;
+use crate::member::{Member, State};
 
 /// The bits of a generation below the takeover counter: milliseconds until the year 2527.
 const START_TIME_BITS: u32 = 44;
@@ -34,7 +34,8 @@ pub(crate) enum Succession {
     ByPrecedence,
     /// It does, and gets this generation.
     Replaces { generation: u64 },
-    /// Only by a takeover: the name belongs to another data directory.
+    /// Only by a takeover: the name belongs to another data directory, or to a process of a cache
+    /// that may still run.
     Reserved,
     /// Never: see [`StartOrder::Conflicting`].
     Conflicting,
@@ -55,6 +56,9 @@ impl StartOrder {
 
 impl Succession {
     pub(crate) fn of(update: &Member, known: &Member) -> Self {
+        if update.id != known.id && known.is_cache() {
+            return Self::in_cache(update, known);
+        }
         if update.id == known.id || !(update.stores_votes() || known.stores_votes()) {
             return Self::ByPrecedence;
         }
@@ -75,6 +79,30 @@ impl Succession {
                 Self::Replaces { generation: update.generation }
             }
             Some(StartOrder::Unknown) | None => Self::ByPrecedence,
+        }
+    }
+
+    /// A cache takes a replaced process for ended, and may then recreate its slots without a
+    /// majority. Two processes can share neither an address nor a directory, which is locked.
+    fn in_cache(update: &Member, known: &Member) -> Self {
+        let has_directory =
+            update.id.with_predecessor_of(known.id) == update.id || update.id.follows(known.id);
+        let proves_end = has_directory || update.peer == known.peer;
+        match update.takeovers().cmp(&known.takeovers()) {
+            // A process starts without the takeover counter of its directory.
+            Ordering::Less if has_directory && update.start_time() > known.start_time() => {
+                let generation = known.takeovers() << START_TIME_BITS | update.start_time();
+                Self::Replaces { generation }
+            }
+            Ordering::Equal if !proves_end && update.cmp_instance(known).is_gt() => {
+                if known.state == State::Left {
+                    // Members that missed the removal or the leave still reserve the name.
+                    Self::Replaces { generation: update.generation_taking_over(known) }
+                } else {
+                    Self::Reserved
+                }
+            }
+            _ => Self::ByPrecedence,
         }
     }
 }
@@ -109,7 +137,6 @@ impl Member {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::State;
     use crate::member::tests::member;
 
     fn voter(id: u128) -> Member {

@@ -55,6 +55,13 @@ impl NodeId {
         self.following(predecessor).0 == self.0
     }
 
+    /// This random id, changed so that it refers to the same predecessor as `other`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_predecessor_of(self, other: Self) -> Self {
+        Self(self.0 & !Self::PREDECESSOR_NODE_ID_MASK | other.0 & Self::PREDECESSOR_NODE_ID_MASK)
+    }
+
     /// This random id, changed so that it follows `predecessor`, has its directory id, and has the
     /// next start counter.
     #[must_use]

@@ -38,8 +38,10 @@ const CONTAINER_BYTES: usize = 1 << 30;
 /// A machine that may run a node.
 #[derive(Debug)]
 pub struct Host {
-    /// Determines the node's name and IP address.
+    /// Determines the node's IP address.
     pub index: usize,
+    /// The `--name` of its next process.
+    pub name: String,
     /// The number of shards.
     pub shards: u16,
     /// The process, while it runs.
@@ -110,6 +112,7 @@ impl Host {
     pub fn new(index: usize, shards: u16, keys: Option<Keys>, replicas: usize) -> Self {
         Self {
             index,
+            name: format!("node-{index}"),
             shards,
             instance: None,
             keys,
@@ -304,7 +307,7 @@ impl Instance {
             .drive
             .as_ref()
             .map_or(random, |drive| drive.opening().resuming_instance_id(random));
-        let name = format!("node-{}", host.index);
+        let name = host.name.clone();
         let (peer, clock_offset) = (host.address(), time.rng.random_range(0..1 << 40));
         let client = SocketAddr::new(peer.ip(), 7379);
         let admin = SocketAddr::new(peer.ip(), 7381);

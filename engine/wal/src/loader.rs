@@ -1,6 +1,7 @@
 //! Opens a data directory at startup: its WAL is read for replay, then handed to the writer.
 
 use piccolo_gossip::Roster;
+use piccolo_schema::features::CACHE;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::locator::Locator;
 
@@ -58,8 +59,14 @@ impl<D: Directory> WalLoader<D> {
 
     /// As [`Self::next_instance_id`], for a process that resumes the [`Self::stored_votes`], if
     /// there are any. It inherits the directory id.
+    ///
+    /// In a cache, all processes of a directory refer to one predecessor, so that a member
+    /// recognizes the directory even if it has missed a start. A directory id would also pass on
+    /// votes, which a cache does not store.
     pub fn resuming_instance_id(&self, random: NodeId) -> NodeId {
+        let is_cache = self.roster().members.iter().any(|it| it.features & CACHE != 0);
         match self.last_instance() {
+            Some(last) if is_cache => random.with_predecessor_of(last),
             Some(last) if self.stored_votes() != StoredVotes::None => random.resuming(last),
             _ => self.next_instance_id(random),
         }

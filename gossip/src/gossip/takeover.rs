@@ -1,5 +1,6 @@
 //! The names of durable voters: a member refuses a node with another data directory until it may
 //! take the name over, and a node with a rolled-back directory forever. The refused node waits.
+//! A cache reserves the name of a process that may still run in the same way.
 
 use std::net::SocketAddr;
 
@@ -71,7 +72,8 @@ impl Gossip {
         };
         let is_holder_absent = !holder.state.is_live() || holder.peer == update.peer;
         // An instance that already serves may have started eras, which would replace the cluster's.
-        let has_served = update.said != State::Joining;
+        // In a cache, only the list of active nodes lets it serve.
+        let has_served = update.said != State::Joining && !holder.is_cache();
         if is_holder_absent && !has_served && self.takeovers.is_replaceable(now, holder.id) {
             return Some(Member { generation: update.generation_taking_over(&holder), ..update });
         }
@@ -110,11 +112,16 @@ impl Gossip {
             return true;
         }
         let Some(holder) = self.table.get(&message.from_name) else { return false };
-        if !holder.is_durable_voter() || holder.id.directory() == id.directory() {
+        let may_be_reserved = holder.is_durable_voter() || holder.is_cache();
+        if !may_be_reserved || holder.id.directory() == id.directory() {
             return false;
         }
         let is_own = |it: &&Member| it.id == id && it.name == holder.name && it.state.is_live();
         let Some(update) = message.updates.iter().find(is_own) else {
+            // Only the sender's entry shows whether it is an ordinary restart.
+            if holder.is_cache() {
+                return false;
+            }
             // If it has taken the name over, it replies with its entry.
             self.send(from, id, Body::RefuseName(NameFault::Reserved), vec![holder.clone()]);
             return true;

@@ -1009,6 +1009,9 @@ CACHE = [
     Mutant("a cache keeps its slots after losing most nodes", CACHE_LIST + "/vote.rs",
            "(*node, number))", "(*node, *self.list.nodes.get(node).unwrap_or(&number)))",
            list_rule("a_survivor_discards_its_slots")),
+    Mutant("any successor ends a cache's node", "gossip/src/succession.rs",
+           "!= known.id && known.is_cache()", "!= known.id && false",
+           operating("cache::a_second_process_under_the_name")),
 ]
 
 CACHE_STATE = [

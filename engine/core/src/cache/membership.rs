@@ -14,7 +14,8 @@ pub(crate) struct Membership {
     pub(crate) members: BTreeSet<NodeId>,
     /// Those whose heartbeats have stopped.
     pub(crate) silent: BTreeSet<NodeId>,
-    /// The processes that have left, were removed, or have a successor.
+    /// The processes that have left, were removed, or have a successor. Gossip admits a successor
+    /// only if it proves the end of the process, or once that process is excluded.
     pub(crate) ended: BTreeSet<NodeId>,
     /// This node is about to exit.
     pub(crate) resigns: bool,

@@ -31,6 +31,13 @@ pub(super) struct NodeCache {
     drained_at: Option<Moment>,
 }
 
+impl NodeCache {
+    /// Whether `node` is not active. Without a lease, this node's list may be outdated.
+    pub(super) fn has_excluded(&self, node: NodeId, now: Moment) -> bool {
+        self.shared.lease_end() > now && self.shared.with_replica(|it| !it.list.contains(node))
+    }
+}
+
 impl NodeState {
     /// Whether the cluster is a cache in which `node` may hold no slots.
     pub(super) fn is_inactive(&self, node: NodeId) -> bool {

@@ -1,5 +1,5 @@
-//! Name takeover: tells gossip which durable voters the cluster can do without, and the operator
-//! which nodes are refused their names.
+//! Name takeover: tells gossip which durable voters or cache nodes the cluster can do without, and
+//! the operator which nodes are refused their names.
 
 use std::time::Duration;
 
@@ -43,7 +43,11 @@ impl Node {
         };
         let waiting = self.state.gossip.refused_nodes(now).filter(is_holder_silent);
         let holders = waiting.map(|refusal| refusal.holder.id);
-        let holders = holders.filter(|holder| self.are_all_slots_served_without(*holder)).collect();
+        let is_replaceable = |holder: &NodeId| match &self.state.cache {
+            Some(cache) => cache.has_excluded(*holder, now),
+            None => self.are_all_slots_served_without(*holder),
+        };
+        let holders = holders.filter(is_replaceable).collect();
         self.state.gossip.allow_takeovers(holders, self.state.last_tick + 3 * TICK_INTERVAL);
     }
 

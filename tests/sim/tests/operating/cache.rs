@@ -4,6 +4,7 @@
 use piccolo_schema::key_slot::slot_of;
 use piccolo_sim::cache::{Condition, Testbed};
 use piccolo_sim::client::Expected;
+use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 use piccolo_sim::reply::Value;
 use piccolo_sim::world::World;
@@ -217,6 +218,113 @@ fn a_cache_with_members_directories_serves_again_after_a_full_outage() {
         assert!(!(0..3).any(|host| testbed.world.has_logged(host, "discards its keys")));
         finish(testbed);
     }
+}
+
+/// Starts a process on the spare host `at`, under the name of the node on `host`.
+fn start_under_name_of(testbed: &mut Testbed, host: usize, at: usize) {
+    let world = &mut testbed.world;
+    world.hosts[at].name = world.hosts[host].name.clone();
+    world.start(at, &StartMode::Join((0..world.hosts.len()).collect()));
+}
+
+#[test]
+#[ignore = "needs seconds"]
+fn a_second_process_under_the_name_of_an_isolated_node_causes_no_stale_read() {
+    for_seeds("a_second_process_under_the_name_of_an_isolated_node", SEEDS, |seed| {
+        for (nodes, isolated) in [(2, &[1][..]), (4, &[1, 2]), (3, &[1, 2]), (3, &[1])] {
+            let mut testbed = cache(seed, nodes, seed % 2 == 1);
+            testbed.world.checkers.allow_split_brain = true;
+            let key = &keys_at(&testbed, 1)[..1];
+            testbed.inject(Condition::Partition, isolated);
+            for (spare, host) in (nodes..).zip(isolated) {
+                start_under_name_of(&mut testbed, *host, spare);
+            }
+            testbed.run(20 * SECOND);
+            let is_deleted = matches!(ask(&mut testbed, 0, "DEL", key)[0], Value::Integer(_));
+            let is_hit = ask(&mut testbed, 1, "GET", key)[0].text().is_some_and(|it| it == "1");
+            assert!(!(is_deleted && is_hit), "stale read: {isolated:?} of {nodes}");
+            let has_majority = 2 * isolated.len() < nodes;
+            let is_ready = testbed.world.instance(nodes).node.not_ready_because().is_none();
+            assert_eq!(
+                [is_deleted, is_ready, !is_hit],
+                [has_majority; 3],
+                "{isolated:?} of {nodes}"
+            );
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs seconds"]
+fn a_removal_frees_the_name_for_which_a_second_process_waits() {
+    for_seeds("a_removal_frees_the_name_for_which_a_second_process_waits", SEEDS, |seed| {
+        let mut testbed = cache(seed, 2, seed % 2 == 1);
+        let kept = keys_at(&testbed, 0).len();
+        testbed.inject(Condition::SilentCrash, &[1]);
+        start_under_name_of(&mut testbed, 1, 2);
+        testbed.run(15 * SECOND);
+        assert!([0, 2].iter().all(|it| testbed.world.has_logged(*it, "`remove node-1 --force`")));
+        testbed.world.remove(0, 1).expect("the member is dead");
+        testbed.run(10 * SECOND);
+        assert_eq!(hits(&mut testbed, 2, &all_keys()), kept);
+
+        // Later restarts need no operator.
+        testbed.world.kill(2);
+        if seed % 2 == 1 {
+            testbed.inject(Condition::Restart, &[0]);
+        }
+        start_under_name_of(&mut testbed, 1, 2);
+        testbed.run(10 * SECOND);
+        hits(&mut testbed, 2, &all_keys());
+    });
+}
+
+#[test]
+#[ignore = "needs seconds"]
+fn a_directory_keeps_its_name_at_a_new_address_even_after_an_unseen_start() {
+    for_seeds("a_directory_keeps_its_name_at_a_new_address", SEEDS, |seed| {
+        for crashed in [&[1][..], &[0, 1]] {
+            let mut testbed = cache(seed, 2, true);
+            testbed.inject(Condition::Partition, &[1]);
+            testbed.inject(Condition::Restart, &[1]);
+            testbed.run(SECOND);
+            testbed.inject(Condition::Crash, crashed);
+            for &host in crashed {
+                testbed.world.hosts[host + 2].drive = testbed.world.hosts[host].drive.take();
+                start_under_name_of(&mut testbed, host, host + 2);
+            }
+            testbed.run(15 * SECOND);
+            hits(&mut testbed, 3, &all_keys());
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs seconds"]
+fn a_stopped_node_without_a_directory_keeps_its_name_at_a_new_address() {
+    let mut testbed = cache(0, 2, false);
+    for (from, to) in [(1, 2), (2, 3)] {
+        let world = &mut testbed.world;
+        world.terminate(from);
+        world.run_until("the exit", 30 * SECOND, |world| world.hosts[from].instance.is_none());
+        start_under_name_of(&mut testbed, from, to);
+        testbed.world.settle(30 * SECOND);
+    }
+}
+
+#[test]
+#[ignore = "needs seconds"]
+fn a_moved_slot_counts_at_its_sender() {
+    let mut testbed = cache(0, 3, false);
+    let moved = |testbed: &Testbed, hosts: &[usize]| -> u64 {
+        let instances = hosts.iter().flat_map(|it| &testbed.world.hosts[*it].instance);
+        instances.flat_map(|it| it.shared.iter()).map(|it| it.slots_moved.get()).sum()
+    };
+    let before = moved(&testbed, &[0, 1, 2]);
+    testbed.inject(Condition::Join, &[0]);
+    testbed.recover();
+    let received = testbed.world.served_by().iter().filter(|it| **it == Some(3)).count() as u64;
+    assert_eq!([moved(&testbed, &[0, 1, 2]) - before, moved(&testbed, &[3])], [received, 0]);
 }
 
 /// The control for the checks of all other tests and seeds.

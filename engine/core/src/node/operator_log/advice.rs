@@ -114,6 +114,12 @@ pub(crate) fn name_refusal_warning(address: SocketAddr, refusal: &NameRefusal) -
              data directory of {name}: start it on the current directory, on an empty one, or on \
              a backup made of the copy"
         )
+    } else if refusal.holder.is_cache() {
+        format!(
+            "the node at {address} waits for the name {name} until a majority has excluded the \
+             process at {peer}, which may still serve keys: repair the network; only if that \
+             process has ended, run the command `remove {name} --force` on a remaining member"
+        )
     } else if state.is_live() && *peer != address {
         format!(
             "the node at {address} waits for the name {name}, which the member at {peer} has with \
