@@ -84,8 +84,8 @@ impl Verdict {
         });
         let out_of_memory = (!service.out_of_memory.is_empty()).then(|| {
             format!(
-                "writes fail with OOM at {}: raise --max-memory there, add nodes (see \
-                 \"capacity\"), delete keys, or give every node --evict allkeys-lru; `piccolo \
+                "writes fail with OOM at {}: raise --max-memory there, add nodes if \"capacity\" \
+                 advises it, delete keys, or give every node --evict allkeys-lru; `piccolo \
                  config set` overrides these flags with maxmemory and maxmemory-policy",
                 join_names(&abridged(&service.out_of_memory))
             )

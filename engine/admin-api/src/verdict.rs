@@ -539,7 +539,7 @@ fn memory_finding(node: &NodeHealth) -> Option<Finding> {
     (percent >= PLACEMENT_PERCENT_MAX && !node.evicts).then(|| {
         Grade::Degraded.finding(format!(
             "{name} uses {percent} % of its --max-memory, and refuses writes at 100: raise it, \
-             add nodes (see \"capacity\"), delete keys, or set --evict"
+             add nodes if \"capacity\" advises it, delete keys, or set --evict"
         ))
     })
 }

@@ -255,7 +255,7 @@ fn migrations_replicas_and_memory_are_shown_in_numbers() {
          add a node, or lower --replicas",
         "* rebalancing is paused until `piccolo moves resume --admin ADDR`",
         "DEGRADED: ben uses 100 % of its --max-memory, and refuses writes at 100: raise it, add \
-         nodes (see \"capacity\"), delete keys, or set --evict",
+         nodes if \"capacity\" advises it, delete keys, or set --evict",
         "moves    10 of 40 slots moved, 5.0 MiB sent; paused (`piccolo moves resume`)",
     ] {
         assert!(text.lines().any(|other| other == line), "no {line:?} in {text}");
