@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use piccolo_admin_api::FORCE_REMOVAL_QUERY;
+use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::status::{MemberState, MemberStatus};
 
 use super::deadline::Deadline;
@@ -44,7 +45,11 @@ pub struct RemoveFlags {
 pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let RemoveFlags { name, force, ask: QueryFlags { admin, output } } = flags;
     let members = || http::fetch::<Vec<MemberStatus>>(admin, "/v1/cluster/members");
-    let id = members()?.into_iter().find(|member| member.name == *name).map(|member| member.id);
+    let member = members()?.into_iter().find(|member| member.name == *name);
+    // One of two replicas accepts writes alone while the other does not answer.
+    let may_lose_writes = member.as_ref().is_some_and(|it| it.state == MemberState::Dead)
+        && http::fetch::<ClusterReply>(admin, "/v1/cluster").is_ok_and(|it| it.copies == 2);
+    let id = member.map(|member| member.id);
     let mut path = format!("/v1/cluster/members/{}", http::percent_encoded(name.as_bytes()));
     if *force {
         path.extend(["?", FORCE_REMOVAL_QUERY]);
@@ -63,5 +68,15 @@ pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
         deadline.pause_or(POLL_INTERVAL, timeout)?;
     }
     let json = serde_json::json!({ "removed": name });
-    output.write(out, &json, |out| writeln!(out, "{name} is removed"))
+    output.write(out, &json, |out| {
+        writeln!(out, "{name} is removed")?;
+        if may_lose_writes {
+            writeln!(
+                out,
+                "warning: with --replicas 2, {name} may have acknowledged writes alone, and those \
+                 are lost: use 3 replicas to prevent that"
+            )?;
+        }
+        Ok(())
+    })
 }

@@ -286,6 +286,25 @@ fn a_member_that_comes_back_is_not_called_removed() {
 }
 
 #[test]
+fn removing_one_of_two_replicas_warns_of_lost_writes() {
+    let mut shown = status();
+    (shown.copies, shown.members[1].state) = (2, MemberState::Dead);
+    let (address, _handle, requests, view) = changing_node(shown.clone());
+    let reactor = std::thread::spawn(move || {
+        while requests.pop().is_none() {
+            std::thread::yield_now();
+        }
+        shown.members.remove(1);
+        view.publish(shown);
+    });
+    let ask = query_flags(&address, Output::Table);
+    let mut out = Vec::new();
+    remove::run(&remove::RemoveFlags { name: "ben".into(), force: true, ask }, &mut out).unwrap();
+    assert!(String::from_utf8(out).unwrap().contains("ben may have acknowledged writes alone"));
+    reactor.join().unwrap();
+}
+
+#[test]
 fn leaving_is_watched_until_the_node_has_gone() {
     let lost = "anna has exited, and 3 slots were not handed over: keys without a replica on \
                 another node are lost (see its log for the cause)";
