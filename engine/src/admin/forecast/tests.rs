@@ -264,25 +264,20 @@ fn following_the_advice_gains_what_it_has_promised() {
 
 #[test]
 fn no_node_is_advised_for_data_in_one_slot() {
-    let (slot, bytes) = (Database::new(16).unwrap().slot().unwrap(), 1 << 30);
-    let (mut hashtag, mut database) = (cluster("------", 10), cluster("---", 10));
-    database.nodes[0].databases =
-        vec![WholeDatabase { number: 16, keys: 1, bytes, room_bytes: None }];
-    for status in [&mut hashtag, &mut database] {
-        fill_slot(status, slot, bytes);
-        let Growth { nodes, text, .. } = growth(status);
+    let slot = Database::new(16).unwrap().slot().unwrap();
+    for (mut status, bytes, is_database) in [
+        (cluster("------", 10), 1 << 30, false),
+        (cluster("---", 10), 1 << 30, true),
+        (cluster("---", 0), 1000, true),
+    ] {
+        if is_database {
+            status.nodes[0].databases =
+                vec![WholeDatabase { number: 16, keys: 1, bytes, room_bytes: None }];
+        }
+        fill_slot(&mut status, slot, bytes);
+        let Growth { nodes, text, .. } = growth(&status);
         assert!(nodes == 0 && text.starts_with("more nodes do not help, since 100 %"), "{text}");
     }
-}
-
-#[test]
-fn no_node_is_advised_for_a_few_keys_in_a_single_slot_database() {
-    let (mut status, bytes) = (cluster("---", 0), 1000);
-    status.nodes[0].databases =
-        vec![WholeDatabase { number: 16, keys: 1, bytes, room_bytes: None }];
-    fill_slot(&mut status, Database::new(16).unwrap().slot().unwrap(), bytes);
-    let Growth { nodes, text, .. } = growth(&status);
-    assert!(nodes == 0 && text.starts_with("more nodes do not help, since 100 %"), "{text}");
 }
 
 /// A cluster as [`cluster`], with one replica and eviction.

@@ -493,6 +493,27 @@ fn client_side_caches_drop_the_keys_of_a_node_that_is_cut_off() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn client_side_caches_get_invalidations_after_a_removal() {
+    for_seeds("client_side_caches_get_invalidations_after_a_removal", SEEDS, |seed| {
+        let world = &mut cache(seed, 2);
+        let key = key_at(world, 0);
+        call(world, 0, &format!("SET {key} old"));
+        world.kill(1);
+        world.run(20 * SECOND);
+        let clients = ["ON", "ON BCAST"]
+            .map(|mode| listen(world, 0, &format!("HELLO 3; CLIENT TRACKING {mode}; GET {key}")));
+        world.remove(0, 1).expect("the member is dead");
+        settle(world);
+        call(world, 0, &format!("DEL {key}"));
+        world.run(SECOND);
+        for client in clients {
+            assert!(world.clients[client].replies.iter().any(|it| it.words()[0] == "invalidate"));
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn client_side_caches_drop_the_keys_that_a_recreated_slot_lacks() {
     for_seeds("client_side_caches_drop_the_keys_that_a_recreated_slot_lacks", SEEDS, |seed| {
         let world = &mut cache(seed, 3);
