@@ -57,7 +57,7 @@ paths! {
         ForwardedToBatch, CanceledSubmission, PipelineAtLeader, BatchWithoutPasses,
         GuessedReply, UndoneCalls, ReleasedSlot, InterruptedRun, LastRound, StepsAfterCalls,
         SerialCommit, ParallelCommit, CanceledCommit, LockRenewal, AbandonedLocks, RestoredLocks,
-        ResolvedIntent, ResolvedStagedIntent, ResolvedDecision, LimitedReservation,
+        ResolvedIntent, ResolvedStagedIntent, ResolvedDecision,
         DeferredCalls, SkippedEmptyKeys, BlockingMove, JsonMultiSet, ModuleTypeTransfer,
         GatheredSources, ProbedSources, GatheringNeedsCoordinator,
         SetOperation, SetEditedInPlace, Sort, SortInSourceSlot, Bitop, BitopInPlace,

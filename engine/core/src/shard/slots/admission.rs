@@ -70,7 +70,10 @@ impl Slots {
         slot_index: usize,
         work: &SlotWorkRequest<'_>,
     ) -> bool {
-        self.local_slots[slot_index].may_have_held_keys()
+        let local_slot = &self.local_slots[slot_index];
+        // The take of an older client may be waiting for a lock on another of its keys.
+        local_slot.may_have_held_keys()
+            && !local_slot.has_locked_keys()
             && (holds::is_take_of_waiter(work) || holds::is_return_in_round(self, work))
             || is_for_directory(work)
             || only_publishes(work)

@@ -438,7 +438,6 @@ impl Participants {
             locked_count += u64::from(!locks.holders.is_empty());
             let mut abandoned = Vec::new();
             for holder in &mut locks.holders {
-                holder.limit_reservation(now);
                 let LockHolder { id, active_at, decision_slot, writes, release, .. } = holder;
                 self.record_bytes += writes.records.len();
                 let (id, idle_time) = (*id, now.since(*active_at));

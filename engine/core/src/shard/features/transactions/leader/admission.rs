@@ -17,9 +17,8 @@ use crate::shard::replicas::locks::{Admission, SlotLocks};
 
 impl SlotLocks for Locks {
     fn admission(&self, work: &SlotWorkRequest<'_>, is_contended: bool) -> Admission {
-        let unless_locked = |footprint| {
-            let is_locked = self.holders.iter().any(|it| it.blocks_command(&footprint));
-            if is_locked { Admission::Blocked } else { Admission::InOrder }
+        let unless_locked = |footprint, own| {
+            if self.conflicts(&footprint, own) { Admission::Blocked } else { Admission::InOrder }
         };
         // Even without locks here: the attempt's other slots stay locked until this step is done.
         // A cancellation must pass its write, which may wait for a lock.
@@ -30,23 +29,29 @@ impl SlotLocks for Locks {
             return Admission::InOrder;
         }
         if work.head.kind == Kind::Message {
-            return unless_locked(Footprint::WholeSlot);
+            return unless_locked(Footprint::WholeSlot, None);
         }
         if work.head.kind == Kind::Backup {
             if is_merge(work.body) {
-                return unless_locked(Footprint::WholeSlot);
+                return unless_locked(Footprint::WholeSlot, None);
             }
             return Admission::Overtakes;
         }
+        // The words of a command include its keys.
+        if work.head.kind == Kind::Take
+            && let Some(Internal::Take { command, .. } | Internal::Read { command, .. }) =
+                Internal::decode(work.body)
+        {
+            return unless_locked(Footprint::Keys(command.into_vec()), None);
+        }
         if work.head.kind != Kind::Step {
-            return unless_locked(footprint_of(work));
+            return unless_locked(Footprint::of(work.head.kind.into(), work.body), None);
         }
         match Step::decode(work.body) {
-            Some(Step::Try(commands)) => unless_locked(Footprint::of(commands.kind, commands.body)),
-            Some(Step::Lock(id)) if self.conflicts(&Footprint::WholeSlot, Some(id)) => {
-                Admission::Blocked
+            Some(Step::Try(commands)) => {
+                unless_locked(Footprint::of(commands.kind, commands.body), None)
             }
-            Some(Step::Lock(_)) => Admission::InOrder,
+            Some(Step::Lock(id)) => unless_locked(Footprint::WholeSlot, Some(id)),
             // An intent may belong to a transaction whose client already has its reply. Waiting
             // for it cannot deadlock: its attempt needs no further locks.
             Some(Step::Run(Run { mode: RunMode::Unlocked, .. })) if self.has_intents() => {
@@ -59,8 +64,9 @@ impl SlotLocks for Locks {
     }
 
     fn blocks_indefinitely(&self, work: &SlotWorkRequest<'_>) -> bool {
+        let kind = work.head.kind;
         self.holders.iter().filter(|holder| holder.has_stalled()).any(|holder| {
-            !work.head.kind.is_from_client() || holder.blocks_command(&footprint_of(work))
+            !kind.is_from_client() || holder.has_locked(&Footprint::of(kind.into(), work.body))
         })
     }
 
@@ -102,16 +108,5 @@ impl Participant<'_> {
         while let Some(held) = self.local_slot().take_lock_step(id) {
             self.env.reply(held.requester, StepAnswer::Lost.encode());
         }
-    }
-}
-
-/// What a request touches that is no step.
-fn footprint_of<'a>(work: &SlotWorkRequest<'a>) -> Footprint<'a> {
-    match (work.head.kind == Kind::Take).then(|| Internal::decode(work.body)).flatten() {
-        // The words of a command include its keys.
-        Some(Internal::Take { command, .. } | Internal::Read { command, .. }) => {
-            Footprint::Keys(command.into_vec())
-        }
-        _ => Footprint::of(work.head.kind.into(), work.body),
     }
 }

@@ -84,16 +84,15 @@ impl HotKeyWarning {
 impl Participant<'_> {
     /// Locks a slot in which no other attempt holds locks.
     pub(super) fn lock_whole_slot(&mut self, id: AttemptId) -> StepAnswer {
-        let reserved = self.admit((id, 0), &Footprint::WholeSlot).map(LockHolder::reserve_slot);
-        reserved.err().unwrap_or(StepAnswer::Done)
+        self.lock((id, 0), &Footprint::WholeSlot).err().unwrap_or(StepAnswer::Done)
     }
 
-    /// Counts the step with this number if it may lock `footprint`, or returns its refusal.
-    fn admit(
+    /// Takes the locks of the step with this number, or returns the answer that refuses the step.
+    fn lock(
         &mut self,
         (id, number): (AttemptId, u32),
         footprint: &Footprint<'_>,
-    ) -> Result<&mut LockHolder, StepAnswer> {
+    ) -> Result<(), StepAnswer> {
         wake_waiters(self.replicas, self.env);
         let is_awaited = is_held(self.replicas, self.slot, footprint);
         let has_waiters = self.local_slot().has_held_requests() || is_awaited;
@@ -124,7 +123,8 @@ impl Participant<'_> {
             .ok_or(StepAnswer::Lost)?;
         holder.steps.insert(number).then_some(()).ok_or(StepAnswer::Lost)?;
         holder.active_at = now.moment;
-        Ok(holder)
+        holder.lock(footprint);
+        Ok(())
     }
 
     /// Shows commands that depend on no guess to the slow log, and their conflict to the warning.
@@ -166,7 +166,7 @@ impl Participant<'_> {
         }
         let footprint = Footprint::of(kind, body);
         if mode != RunMode::Unlocked
-            && let Err(answer) = self.admit((id, number), &footprint).map(|it| it.lock(&footprint))
+            && let Err(answer) = self.lock((id, number), &footprint)
         {
             // Spares the coordinator an abort and a `Lock` step, which would be refused.
             let is_busy = answer == StepAnswer::Conflict && self.local_slot().is_lock_queue_full();

@@ -2,7 +2,6 @@
 
 use std::any::Any;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use piccolo_command::footprint::Footprint;
 use piccolo_schema::database::Database;
@@ -17,12 +16,9 @@ use super::replace::Savepoint;
 use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::local_slot::{LocalSlot, TransitionState};
-use crate::simulation::{Path, Threshold};
 
 /// After this many tries to resolve an intent (4 s), no failover is going to help.
 const STALLED_TRIES_MIN: u32 = 8;
-/// How long a `Lock` step keeps commands from the keys that its attempt has not used.
-const RESERVATION_MILLIS_MAX: Threshold = Threshold { normal: 1000, low: 1 };
 
 /// The attempts that are unfinished in a slot.
 #[derive(Debug, Default)]
@@ -41,7 +37,6 @@ pub(crate) struct LockHolder {
     /// The keys that the attempt has locked, in any database.
     keys: BTreeSet<Vec<u8>>,
     locks_whole_slot: bool,
-    reservation: Reservation,
     /// The numbers of the steps that it has executed.
     pub(crate) steps: BTreeSet<u32>,
     pub(crate) writes: PendingWrites,
@@ -65,17 +60,6 @@ pub(crate) struct LockHolder {
     pub(crate) release: Release,
     /// How often the slot has asked for the outcome of its intent.
     resolution_count: u32,
-}
-
-/// Who must wait for the keys that an attempt has not used yet.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Reservation {
-    #[default]
-    Nobody,
-    /// Since the attempt's `Lock` step at this moment.
-    Everybody(Moment),
-    /// The attempt is slow. Only another attempt's lock could make it start over.
-    Attempts,
 }
 
 /// An attempt's hits and misses. They count when it commits, so that a retry does not repeat them.
@@ -171,42 +155,12 @@ impl LockHolder {
         }
     }
 
-    pub(super) fn reserve_slot(&mut self) {
-        self.reservation = Reservation::Everybody(self.active_at);
-    }
-
-    /// Lets commands use the slot's other keys, well before they would get `BUSY`.
-    pub(super) fn limit_reservation(&mut self, now: Moment) {
-        if let Reservation::Everybody(since) = self.reservation
-            && now.since(since) >= Duration::from_millis(RESERVATION_MILLIS_MAX.get() as u64)
-        {
-            Path::LimitedReservation.count();
-            self.reservation = Reservation::Attempts;
-        }
-    }
-
-    /// Whether another attempt cannot lock `footprint`.
     pub(super) fn has_locked(&self, footprint: &Footprint<'_>) -> bool {
-        self.overlaps(footprint, self.blocks_all_attempts())
-    }
-
-    /// Whether a request that takes no locks must wait.
-    pub(super) fn blocks_command(&self, footprint: &Footprint<'_>) -> bool {
-        self.overlaps(footprint, self.blocks_all_commands())
-    }
-
-    fn blocks_all_attempts(&self) -> bool {
-        self.locks_whole_slot || self.reservation != Reservation::Nobody
-    }
-
-    fn blocks_all_commands(&self) -> bool {
-        self.locks_whole_slot || matches!(self.reservation, Reservation::Everybody(_))
-    }
-
-    fn overlaps(&self, footprint: &Footprint<'_>, has_all_keys: bool) -> bool {
         match footprint {
             Footprint::WholeSlot => true,
-            Footprint::Keys(keys) => keys.iter().any(|it| has_all_keys || self.keys.contains(*it)),
+            Footprint::Keys(keys) => {
+                keys.iter().any(|key| self.locks_whole_slot || self.keys.contains(*key))
+            }
         }
     }
 
@@ -233,7 +187,7 @@ impl LockHolder {
 
     pub(super) fn unlocked_part<'a>(&self, footprint: &Footprint<'a>) -> Footprint<'a> {
         match footprint {
-            _ if self.blocks_all_commands() => Footprint::Keys(Vec::new()),
+            _ if self.locks_whole_slot => Footprint::Keys(Vec::new()),
             Footprint::WholeSlot => Footprint::WholeSlot,
             Footprint::Keys(keys) => Footprint::Keys(
                 keys.iter().copied().filter(|it| !self.keys.contains(*it)).collect(),
@@ -243,7 +197,7 @@ impl LockHolder {
 
     /// What it has locked.
     pub(super) fn footprint(&self) -> Footprint<'_> {
-        if self.blocks_all_attempts() {
+        if self.locks_whole_slot {
             return Footprint::WholeSlot;
         }
         Footprint::Keys(self.keys.iter().map(Vec::as_slice).collect())
@@ -255,7 +209,6 @@ impl LockHolder {
         self.resolution_count += 1;
         if self.resolution_count == STALLED_TRIES_MIN && self.release == Release::AtLastStep {
             (self.keys, self.locks_whole_slot) = (BTreeSet::new(), false);
-            self.reservation = Reservation::Nobody;
             self.lock_written_keys();
         }
     }
@@ -270,7 +223,6 @@ impl LockHolder {
         Self {
             keys: std::mem::take(&mut self.keys),
             locks_whole_slot: self.locks_whole_slot,
-            reservation: self.reservation,
             release: Release::Pending,
             ..Self::new(self.id, self.wall, now)
         }
