@@ -64,7 +64,7 @@ fn a_restart_keeps_the_keys_and_follows_the_edited_file() {
     let server = Server::new("redis-server-restart");
     server.with("first", "user old on >p +@all\nrename-command KEYS ''", |client| {
         assert_eq!(client.call(&["SET", "k", "v"]), Reply::ok());
-        assert!(client.call(&["KEYS", "*"]).error().unwrap().starts_with("NOPERM"));
+        assert!(client.call(&["KEYS", "*"]).error().unwrap().starts_with("ERR unknown"));
         assert_eq!(client.call(&["CONFIG", "SET", "notify-keyspace-events", "Kg"]), Reply::ok());
         assert_eq!(client.call(&["AUTH", "old", "p"]), Reply::ok());
     });

@@ -20,7 +20,7 @@ mod user;
 
 pub use denial::{Denial, DenialReason};
 #[doc(hidden)]
-pub use equivalents::ignores_type;
+pub use equivalents::{depends_on_arguments, ignores_type};
 pub use key_access::Access;
 pub use password::{Passwords, Sha256};
 pub use rows::AclCommand;

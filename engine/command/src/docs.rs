@@ -1,10 +1,13 @@
 //! COMMAND and its subcommands, which describe the command table to clients.
 
+use std::sync::LazyLock;
+
 use piccolo_resp::{Args, Reply};
 
 use super::acl::key_access;
+use super::command_names::CommandNames;
 use super::key_spec::{KeySpec, Movable};
-use super::lookup::{all, all_with_subcommands, find, find_full};
+use super::lookup::{all, all_with_subcommands};
 use super::row::tip;
 use super::spec::{Command, Flags, Group, Merge, Place};
 use super::{bad_argument::BadArgument, glob};
@@ -12,23 +15,32 @@ use super::{bad_argument::BadArgument, glob};
 /// Replies to COMMAND or any of its subcommands but HELP. `args` must have passed
 /// [`resolve`](super::resolve).
 pub fn command(args: &Args<'_>, reply: &mut Reply<'_>) {
+    command_with_names(None, args, reply);
+}
+
+/// As [`command`]. As in Redis, a renamed command is found by its new name, and is listed with its
+/// original one.
+#[doc(hidden)]
+pub fn command_with_names(names: Option<&CommandNames>, args: &Args<'_>, reply: &mut Reply<'_>) {
+    static ORIGINAL: LazyLock<CommandNames> = LazyLock::new(CommandNames::default);
+    let names = names.unwrap_or(&ORIGINAL);
     if args.len() == 1 {
-        return info(args, reply);
+        return info(names, args, reply);
     }
     match args.get(1).to_ascii_lowercase().as_slice() {
-        b"count" => reply.integer(all().len() as i64),
-        b"info" => info(args, reply),
-        b"docs" => docs(args, reply),
-        b"list" => list(args, reply),
-        _ => get_keys(args, reply),
+        b"count" => reply.count(all().iter().filter(|it| names.has(it)).count()),
+        b"info" => info(names, args, reply),
+        b"docs" => docs(names, args, reply),
+        b"list" => list(names, args, reply),
+        _ => get_keys(names, args, reply),
     }
 }
 
 /// `COMMAND INFO [name ...]`: replies with the details of the named commands, or of all.
-fn info(args: &Args<'_>, reply: &mut Reply<'_>) {
+fn info(names: &CommandNames, args: &Args<'_>, reply: &mut Reply<'_>) {
     let commands: Vec<_> = match args.len() {
-        ..=2 => all().iter().map(Some).collect(),
-        _ => args.iter().skip(2).map(find_full).collect(),
+        ..=2 => all().iter().filter(|it| names.has(it)).map(Some).collect(),
+        _ => args.iter().skip(2).map(|it| names.find(it)).collect(),
     };
     reply.array(commands.len());
     for command in commands {
@@ -192,11 +204,11 @@ fn tips(command: &Command) -> &'static [&'static str] {
 }
 
 /// `COMMAND DOCS [name ...]`: replies with the documentation of the named commands, or of all.
-fn docs(args: &Args<'_>, reply: &mut Reply<'_>) {
+fn docs(names: &CommandNames, args: &Args<'_>, reply: &mut Reply<'_>) {
     let named: Vec<&Command> = if args.len() == 2 {
-        all().iter().collect()
+        all().iter().filter(|it| names.has(it)).collect()
     } else {
-        args.iter().skip(2).filter_map(find_full).collect()
+        args.iter().skip(2).filter_map(|it| names.find(it)).collect()
     };
     write_docs(named.into_iter(), reply);
 }
@@ -221,11 +233,11 @@ fn write_docs<'c>(commands: impl ExactSizeIterator<Item = &'c Command>, reply: &
 }
 
 /// `COMMAND LIST [FILTERBY kind value]`: the names of the commands and subcommands.
-fn list(args: &Args<'_>, reply: &mut Reply<'_>) {
+fn list(names: &CommandNames, args: &Args<'_>, reply: &mut Reply<'_>) {
     let filter: Vec<&[u8]> = args.iter().skip(2).collect();
     let names = |keep: &dyn Fn(&Command) -> bool| {
         all_with_subcommands()
-            .filter(|command| keep(command))
+            .filter(|command| names.has(command) && keep(command))
             .map(|command| command.name)
             .collect::<Vec<_>>()
     };
@@ -248,9 +260,10 @@ fn list(args: &Args<'_>, reply: &mut Reply<'_>) {
 
 /// `COMMAND GETKEYS command [argument ...]`: replies with the keys among those arguments.
 /// `COMMAND GETKEYSANDFLAGS` adds the flags of each.
-fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
+fn get_keys(names: &CommandNames, args: &Args<'_>, reply: &mut Reply<'_>) {
     let arguments = args.len() - 2;
-    let command = find(args.get(2)).and_then(|command| match command.place {
+    let named = names.find(args.get(2)).filter(|it| !it.name.contains('|'));
+    let command = named.and_then(|command| match command.place {
         Place::Container(_) if arguments > 1 => command.subcommand(args.get(3)),
         _ => Some(command),
     });

@@ -3,6 +3,8 @@
 
 pub mod acl;
 pub mod blocking;
+#[doc(hidden)]
+pub mod command_names;
 pub mod cross_slot;
 pub mod docs;
 pub mod durability;

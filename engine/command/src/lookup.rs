@@ -136,7 +136,7 @@ fn truncate(bytes: &[u8], bytes_max: usize) -> String {
 
 /// `Unsupported`, with a hint, for a Redis command that Piccolo lacks; otherwise `Unknown`.
 #[cold]
-fn unknown_command_error(args: &Args<'_>) -> ResolveError {
+pub(crate) fn unknown_command_error(args: &Args<'_>) -> ResolveError {
     let name = truncate(args.get(0), ERROR_QUOTE_BYTES_MAX);
     if let Some(hint) = missing::hint(args.get(0)) {
         return ResolveError::Unsupported { name, hint };

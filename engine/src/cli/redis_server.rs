@@ -13,6 +13,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use piccolo_command::REDIS_VERSION;
+use piccolo_command::command_names::CommandNames;
 use piccolo_program::exit::{fail, print, print_stderr};
 use piccolo_program::{logger, process_list, text};
 
@@ -169,9 +170,17 @@ fn equivalent_file(config: &ServeConfig, notes: &Notes, dir: &Path) -> String {
         settings.password_file = Some(dir.join("password"));
         comments.push("write the password into requirepass-file".to_owned());
     }
-    if config.redis_extras.as_ref().is_some_and(|it| !it.users.is_empty()) {
+    let rules = config.redis_extras.as_ref().and_then(|it| it.command_names.as_ref());
+    let rules = rules.map(CommandNames::denying_rules);
+    let needs_users = rules.is_some() && settings.acl_file.is_none();
+    if needs_users || config.redis_extras.as_ref().is_some_and(|it| !it.users.is_empty()) {
         settings.acl_file = Some(dir.join("users.acl"));
         comments.push("write the reply to ACL LIST into aclfile".to_owned());
+    }
+    if let Some(rules) = rules {
+        let advice = format!("`serve` has no rename-command: give each user in aclfile {rules}");
+        print_stderr(&format!("{PROGRAM}: warning: {advice}\n"));
+        comments.push(advice);
     }
     let commands = notes.without_flag.iter();
     comments.extend(commands.map(|(name, value)| format!("no key for: CONFIG SET {name} {value}")));

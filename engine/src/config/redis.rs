@@ -14,6 +14,7 @@ use std::fmt::Display;
 use std::num::NonZeroU8;
 
 use piccolo_admin_api::settings::Syntax;
+use piccolo_command::command_names::CommandNames;
 use piccolo_core::shard::{StartupSettings, normalize_setting};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,7 @@ pub(crate) struct Refusal(pub(crate) String);
 pub(crate) struct ExtraSettings {
     /// In the format of an ACL file; empty if the configuration defines none.
     pub(crate) users: String,
+    pub(crate) command_names: Option<CommandNames>,
     pub(crate) of_shards: StartupSettings,
     pub(crate) database_count: Option<NonZeroU8>,
     /// If not, the default of `--single-slot-databases` is only for a new directory.
@@ -50,10 +52,11 @@ impl Directive {
         Refusal(format!("{}: {}: {why}", self.place, self.name.escape_debug()))
     }
 
-    /// Whether its values may include a password.
+    /// Whether its values may include a password, or the secret name of a command.
     pub(crate) fn is_secret(&self) -> bool {
         let name = self.name.trim_start_matches(table::FLAG_PREFIX);
-        name == "user" || piccolo_command::secrets::is_setting(name.as_bytes())
+        matches!(name, "user" | "rename-command")
+            || piccolo_command::secrets::is_setting(name.as_bytes())
     }
 
     /// The only value.

@@ -86,6 +86,9 @@ pub(super) fn start(
     load_acl_file(users, acl_file)?;
     if let Some(extras) = redis_extras {
         users.load_at_startup(extras.users.as_bytes()).map_err(NodeError::UserDirectives)?;
+        if let Some(names) = &extras.command_names {
+            users.audit.command_names.get_or_init(|| names.clone());
+        }
     }
     if directory.or(acl_file).is_none() {
         return Ok(None);

@@ -10,6 +10,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::time::UnixMillis;
 
 use super::{Denial, DenialReason};
+use crate::command_names::CommandNames;
 use crate::monitor::MonitorFeed;
 use crate::refused::RefusedCommands;
 use crate::{Command, Place, Sweep};
@@ -69,6 +70,9 @@ pub struct Audit {
     pub monitor: MonitorFeed,
     /// The counts of unknown commands.
     pub refused: RefusedCommands,
+    /// Set at startup if any command is renamed or disabled.
+    #[doc(hidden)]
+    pub command_names: OnceLock<CommandNames>,
 }
 
 impl fmt::Debug for Audit {

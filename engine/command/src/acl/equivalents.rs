@@ -36,7 +36,8 @@ pub fn ignores_type(command: &Command) -> bool {
 }
 
 /// Whether a call can stand for further Redis commands, depending on its arguments.
-pub(super) fn depends_on_arguments(command: &Command) -> bool {
+#[doc(hidden)]
+pub fn depends_on_arguments(command: &Command) -> bool {
     command.flags.contains(Flags::WRITE) && command.name.starts_with("piccolo.json.")
 }
 

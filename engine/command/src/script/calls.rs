@@ -17,6 +17,7 @@ use super::info;
 use super::timer::Timer;
 use crate::acl::audit::Audit;
 use crate::bad_argument::BadArgument;
+use crate::command_names::CommandNames;
 use crate::durability::Durability;
 use crate::in_slot;
 use crate::monitor::{Lines, Origin};
@@ -112,6 +113,31 @@ impl CallBuffers {
         }
     }
 
+    /// Buffers a script's call, with the command's original name.
+    #[inline]
+    pub(super) fn load_call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, audit: &Audit) {
+        self.load_arguments(words);
+        if let Some(names) = audit.command_names.get() {
+            self.translate(names);
+        }
+    }
+
+    pub(super) fn args(&self) -> Args<'_> {
+        Args::new(&self.argument_bytes, &self.argument_spans)
+    }
+
+    #[cold]
+    fn translate(&mut self, names: &CommandNames) {
+        let args = self.args();
+        let words: Vec<Vec<u8>> = match names.translate(&args) {
+            Ok(Some(words)) => words.into_iter().map(Vec::from).collect(),
+            // No command has this name, so the call fails as an unknown one.
+            Err(_) if lookup::find(args.get(0)).is_some() => vec![b"(renamed)".into()],
+            _ => return,
+        };
+        self.load_arguments(&mut words.iter().map(Vec::as_slice));
+    }
+
     /// Replaces the buffered arguments with `words`, and clears the previous reply.
     fn load_arguments(&mut self, words: &mut dyn Iterator<Item = &[u8]>) {
         self.argument_bytes.clear();
@@ -173,7 +199,7 @@ impl Host for ScriptHost<'_, '_, '_> {
     /// whether that is a limit error.
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
         let Self { script_run, buffers } = self;
-        buffers.load_arguments(words);
+        buffers.load_call(words, script_run.audit);
         let reply = &mut Reply::new(&mut buffers.reply, resp3)
             .for_script_with_limit(script_run.memory_limit.bytes());
         let args = &Args::new(&buffers.argument_bytes, &buffers.argument_spans);
@@ -200,13 +226,14 @@ impl Host for ScriptHost<'_, '_, '_> {
 
     /// Whether a client command of this name exists.
     fn knows(&self, name: &[u8]) -> bool {
-        lookup::find(name).is_some()
+        let names = self.script_run.audit.command_names.get();
+        names.map_or_else(|| lookup::find(name), |it| it.find(name)).is_some()
     }
 
     fn may_call(&mut self, words: &mut dyn Iterator<Item = &[u8]>) -> bool {
         let Some(user) = self.script_run.caller.user() else { return true };
-        self.buffers.load_arguments(words);
-        let args = Args::new(&self.buffers.argument_bytes, &self.buffers.argument_spans);
+        self.buffers.load_call(words, self.script_run.audit);
+        let args = self.buffers.args();
         lookup::resolve(&args).is_ok_and(|command| user.allows(command, &args))
     }
 
@@ -297,7 +324,9 @@ impl ScriptRun<'_, '_> {
             (Place::Session(C::WaitAof), _) => self.durability.write_synced_counts(args, reply),
             (Place::Session(C::Info), _) => info::write(args, reply)?,
             // COMMAND is the only container that resolves without a subcommand.
-            (Place::Session(C::Command) | Place::Container(_), _) => docs::command(args, reply),
+            (Place::Session(C::Command) | Place::Container(_), _) => {
+                docs::command_with_names(self.audit.command_names.get(), args, reply);
+            }
             (Place::Session(C::Help), _) => help::write(args, reply),
             (Place::Session(C::Select), _) => {
                 let (locator, current) = (self.keyspace.locator(), self.keyspace.database());

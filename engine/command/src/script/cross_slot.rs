@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use piccolo_resp::{Args, OwnedArgs, Reply, Span};
+use piccolo_resp::{Args, OwnedArgs, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::lender::Lender;
@@ -443,12 +443,9 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
         if self.reply.is_some() {
             return true;
         }
-        let (mut bytes, mut spans) = (Vec::new(), Vec::new());
-        for word in words {
-            spans.push(Span { start: bytes.len() as u32, bytes: word.len() as u32 });
-            bytes.extend_from_slice(word);
-        }
-        let (args, run) = (Args::new(&bytes, &spans), &mut *self.local.script_run);
+        let (mut buffers, run) = (CallBuffers::default(), &mut *self.local.script_run);
+        buffers.load_call(words, run.audit);
+        let args = buffers.args();
         let allowed = lookup::resolve(&args).ok().filter(|it| run.caller.allows(it, &args));
         // Statistics and the audit log record refusals and flushes at once.
         let is_recorded = allowed.is_none_or(|it| matches!(it.place, Sweep(_)) && it.is_write());

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_command::Command;
+use piccolo_command::command_names::CommandNames;
 use piccolo_command::script::gauges::ScriptKind;
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
@@ -191,6 +192,12 @@ impl Context {
             lacking_features: self.members.lacking(SUPPORTED),
             bloom_defaults: self.settings.bloom_defaults,
         };
+    }
+
+    /// `None` unless a command is renamed or disabled.
+    #[inline]
+    pub(crate) fn command_names(&self) -> Option<&CommandNames> {
+        self.users.shared.audit.command_names.get()
     }
 
     /// Whether the node has not entered a cluster yet. This corresponds to Redis' LOADING state.

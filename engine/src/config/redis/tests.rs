@@ -124,15 +124,6 @@ fn keys_are_on_disk_whenever_redis_would_save_them() {
 }
 
 #[test]
-fn a_disabled_command_is_denied_to_every_user() {
-    assert_eq!(
-        translated("rename-command KEYS ''\nuser a on >p +@all").unwrap().settings.users,
-        "user a on >p +@all -keys -acl|setuser\n\
-         user default on requirepass ~* &* +@all -keys -acl|setuser\n"
-    );
-}
-
-#[test]
 fn what_is_not_applied_is_named() {
     let notes = translated("hz 1\ntls-key-file k\nenable-debug-command yes").unwrap().notes;
     assert_eq!(Vec::from_iter(notes.irrelevant), ["hz", "tls-key-file"]);
@@ -164,10 +155,10 @@ fn a_refusal_has_the_line_and_advice_but_no_secret() {
         ("requirepass \"secret", "quotes"),
         ("requirepass=secret", "plain space"),
         ("requirepas secret", "unknown directive"),
-        ("rename-command CONFIG secret", "ACL user"),
+        ("rename-command CONFIGG secret", "no such command"),
         ("rename-command AUTH ''", "cannot be disabled"),
-        ("rename-command KEYS ''\naclfile a", "with aclfile"),
-        ("user a (+keys)\nrename-command KEYS ''", "selectors"),
+        ("rename-command KEYS get", "choose another"),
+        ("user a\naclfile a", "with aclfile"),
         ("user a on '>secret nopass'", "one word"),
         ("user a secret", "Syntax error"),
         ("tls-key-file-pass secret\ntls-port 1", "openssl"),

@@ -111,6 +111,7 @@ pub(crate) fn translate(
     let port = translator.set_listeners()?;
     let files = translator.set_persistence(port)?;
     translator.set_users()?;
+    translator.rename_commands()?;
     translator.set_limits(cores)?;
     translator.set_log()?;
     translator.set_own_flags()?;

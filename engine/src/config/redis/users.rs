@@ -1,19 +1,26 @@
-//! Translates `user` and `rename-command` into the text of an ACL file.
+//! Translates `user` into the text of an ACL file, and applies `rename-command`.
 
 use std::collections::BTreeMap;
 
 use piccolo_command::acl::{Passwords, RuleDefaults, Sha256, User, file};
 
-use super::table::is_among;
 use super::translate::Translator;
 use super::{Directive, Refusal};
 
-/// The default user of a node that has no others.
-const DEFAULT_RULES: &str = "on requirepass ~* &* +@all";
-
 impl Translator<'_> {
+    pub(super) fn rename_commands(&mut self) -> Result<(), Refusal> {
+        for rename in self.each("rename-command") {
+            let [name, new_name] = &rename.values[..] else {
+                return Err(rename.refuse("give a command, and its new name or \"\" to disable it"));
+            };
+            let names = self.settings.command_names.get_or_insert_default();
+            names.rename(name, new_name).map_err(|why| rename.refuse(why))?;
+        }
+        Ok(())
+    }
+
     pub(super) fn set_users(&mut self) -> Result<(), Refusal> {
-        let (users, renames) = (self.each("user"), self.each("rename-command"));
+        let users = self.each("user");
         let all_channels = self.nonempty("acl-pubsub-default");
         let all_channels =
             all_channels.filter(|it| it.values[0].eq_ignore_ascii_case("allchannels"));
@@ -23,7 +30,6 @@ impl Translator<'_> {
             }
             let conflicts = [
                 (users.first(), "move the user into that file"),
-                (renames.first(), "give each user there a rule such as -flushall"),
                 (all_channels.as_ref(), "give each user there the rule &*"),
             ];
             return conflicts.into_iter().try_for_each(|(directive, advice)| {
@@ -33,9 +39,6 @@ impl Translator<'_> {
         let mut rules_by_name = BTreeMap::new();
         for user in users {
             let (name, rules) = name_and_rules(user, all_channels.is_some())?;
-            if !renames.is_empty() && user.values.iter().any(|rule| rule.starts_with('(')) {
-                return Err(user.refuse("with selectors, replace rename-command by ACL rules"));
-            }
             if rules_by_name.insert(name, rules).is_some() {
                 return Err(user.refuse("this user is defined twice: keep one line"));
             }
@@ -46,16 +49,7 @@ impl Translator<'_> {
         {
             self.warn(password, warning);
         }
-        let mut denials = renames.iter().copied().map(denial).collect::<Result<String, _>>()?;
-        if let Some(first) = renames.first() {
-            denials += " -acl|setuser";
-            rules_by_name.entry("default").or_insert_with(|| DEFAULT_RULES.to_owned());
-            self.warn(
-                first,
-                "disabled commands get NOPERM, as does ACL SETUSER, which could enable them",
-            );
-        }
-        let lines = rules_by_name.iter().map(|(name, it)| format!("user {name} {it}{denials}\n"));
+        let lines = rules_by_name.iter().map(|(name, it)| format!("user {name} {it}\n"));
         self.settings.users.extend(lines);
         Ok(())
     }
@@ -87,25 +81,6 @@ fn name_and_rules(user: &Directive, has_all_channels: bool) -> Result<(&str, Str
     }
     let rules = format!("{}{}", if has_all_channels { "&* " } else { "" }, rules.join(" "));
     check(user, name, &rules).map(|()| (name.as_str(), rules))
-}
-
-/// The rule that disables a command, after a space.
-fn denial(rename: &Directive) -> Result<String, Refusal> {
-    let [command, new_name] = &rename.values[..] else {
-        return Err(rename.refuse("give a command, and \"\" to disable it"));
-    };
-    if !new_name.is_empty() {
-        return Err(rename.refuse(
-            "a command cannot get another name: disable it with \"\", or allow it to one ACL user",
-        ));
-    }
-    let command = command.to_ascii_lowercase();
-    // ACLs do not apply to these.
-    if is_among("auth hello quit reset", &command) || command.contains(char::is_whitespace) {
-        return Err(rename.refuse("this command cannot be disabled: remove the directive"));
-    }
-    let rule = format!(" -{command}");
-    check(rename, "default", &rule).map(|()| rule)
 }
 
 fn check(source: &Directive, name: &str, rules: &str) -> Result<(), Refusal> {

@@ -1,11 +1,14 @@
 //! Parses RESP commands in place in the inbox, and consumes them once they are executed.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use piccolo_command as command;
-use piccolo_command::Command;
-use piccolo_resp::Args;
+use piccolo_command::acl::depends_on_arguments;
+use piccolo_command::command_names::CommandNames;
+use piccolo_command::{Command, ResolveError};
 use piccolo_resp::parse::{Limits, Parsed, Parser};
+use piccolo_resp::prefix::CommandPrefix;
+use piccolo_resp::{Args, Span};
 use piccolo_schema::ids::Slot;
 
 use super::Clients;
@@ -17,8 +20,10 @@ use super::session::{Pause, Session};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::protocol::encode_command;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
+use crate::shard::transport::inbox::Inbox;
 
 impl Clients {
     /// Parses a connection's commands into the batch. Returns how many, and whether no more are
@@ -64,9 +69,27 @@ impl Clients {
             match parsed {
                 Ok(Parsed::Command { end, arguments }) => {
                     let args = Args::new(unread, &batch.argument_spans[first..first + arguments]);
-                    let command = match known {
-                        Some(command) => command::check_key_length(command, &args),
-                        None => resolve(&mut batch.last_command_prefix, unread, at, &args),
+                    let prefix = &mut batch.last_command_prefix;
+                    let command = if let Some(command) = known {
+                        command::check_key_length(command, &args)
+                    } else if let Some(names) = context.command_names() {
+                        let spans = &batch.argument_spans[first..first + arguments];
+                        match resolve_renamed(names, session, inbox, at, spans, prefix) {
+                            ControlFlow::Continue(command) => command,
+                            ControlFlow::Break(translated) => {
+                                session.parser = Parser::new(limits);
+                                batch.argument_spans.truncate(first);
+                                // The batch refers to the input of the earlier commands.
+                                if at > 0 {
+                                    return false;
+                                }
+                                inbox.replace_unread_prefix(end, &translated);
+                                inbox.has_translated_command = true;
+                                continue;
+                            }
+                        }
+                    } else {
+                        resolve(prefix, unread, at, &args)
                     }
                     .map_err(|error| Box::new(Rejection::Command(error)));
                     if let Some(paused) = paused
@@ -201,6 +224,32 @@ fn begin_parsing(connection: &mut Connection, limits: Limits) -> Option<Limits> 
     let limits = if session.authenticated { limits } else { Limits::BEFORE_AUTH };
     session.parser.set_limits(limits);
     Some(limits)
+}
+
+/// As [`resolve`], on a node with renamed commands. Breaks with a command that replaces this one.
+#[cold]
+fn resolve_renamed(
+    names: &CommandNames,
+    session: &Session,
+    inbox: &Inbox,
+    at: usize,
+    spans: &[Span],
+    prefix: &mut Option<CommandPrefix<&'static Command>>,
+) -> ControlFlow<Vec<u8>, Result<&'static Command, ResolveError>> {
+    let args = &Args::new(inbox.unread(), spans);
+    // All clients share the cached prefix, so it is only for names that they can always use.
+    if session.login.is_loader || at == 0 && inbox.has_translated_command {
+        return ControlFlow::Continue(command::resolve(args));
+    }
+    ControlFlow::Continue(match names.translate(args) {
+        Ok(Some(words)) => return ControlFlow::Break(encode_command(&words)),
+        Ok(None) => {
+            let command = resolve(prefix, inbox.unread(), at, args);
+            prefix.take_if(|it| depends_on_arguments(it.meaning));
+            command
+        }
+        Err(error) => Err(error),
+    })
 }
 
 /// Adds an item for the input at `bytes`, which is no command.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use piccolo_admin_api::settings::backed_up_names;
 use piccolo_command::MEMBER_TOO_OLD_ERROR;
+use piccolo_command::command_names::CommandNames;
 use piccolo_command::lookup::find_full;
 use piccolo_resp::Args;
 use piccolo_resp::number::parse_u64;
@@ -108,8 +109,10 @@ impl ServerCommandCall<'_> {
     /// Stores `name=value` for the cluster, where CONFIG SET might change only this node.
     fn restore_setting(&mut self, text: &str) -> bool {
         let config_set = find_full(b"config|set").expect("the command exists");
-        let user = self.session().and_then(|it| it.login.user.as_ref());
-        if user.is_some_and(|it| it.check_command(config_set, b"set").is_err()) {
+        let user = self.session().and_then(|it| it.login.user.as_deref());
+        let unchanged = self.env.context.command_names().map(CommandNames::unchanged);
+        if user.into_iter().chain(unchanged).any(|it| it.check_command(config_set, b"set").is_err())
+        {
             return self.refuse("NOPERM restoring a setting also needs +config|set");
         }
         if !self.env.context.members.supports(MERGES) {

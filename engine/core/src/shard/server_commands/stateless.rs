@@ -43,7 +43,9 @@ impl ServerCommandCall<'_> {
                 }
             }
             SessionCommand::SwapDb => reply.error("ERR SWAPDB is not allowed in cluster mode"),
-            SessionCommand::Command => command::docs::command(args, reply),
+            SessionCommand::Command => {
+                command::docs::command_with_names(self.env.context.command_names(), args, reply);
+            }
             // EXEC clears the watched keys anyway.
             SessionCommand::Unwatch => reply.ok(),
             SessionCommand::Config => {

@@ -34,6 +34,9 @@ pub(crate) struct Inbox {
     unread_offset: usize,
     /// The first unread command is long and not consumed yet, and capacity is reserved for it.
     has_long_command: bool,
+    /// The first unread command was sent with a new name, and now has its original one. It may be
+    /// parsed several times.
+    pub(crate) has_translated_command: bool,
     /// The least size of the incomplete command or, while the buffer is empty, the size of the last
     /// command. Only a hint for [`Self::direct_read_buffer`]; zero if unknown.
     expected_command_bytes: u32,
@@ -185,7 +188,7 @@ impl Inbox {
     #[inline]
     pub(crate) fn consume(&mut self, bytes: usize) {
         self.unread_offset += bytes;
-        self.has_long_command = false;
+        (self.has_long_command, self.has_translated_command) = (false, false);
         if self.unread_offset == self.bytes.len()
             && self.bytes.capacity() > self.capacity_kept_when_empty
         {

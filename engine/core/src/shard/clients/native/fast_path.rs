@@ -102,6 +102,9 @@ impl NativeInputHandler<'_> {
             return Ok(Some(first));
         };
         let (slots, context) = (&mut *self.slots, &mut self.env.context);
+        if context.command_names().is_some() {
+            return Ok(Some(first));
+        }
         let mut digests = digests.iter().take(*requests_left);
         let next = kv::read_in(frame, first, |database, item| {
             let Item::Request(Request { id, key, op: Op::Get(kind) }) = item else { return false };

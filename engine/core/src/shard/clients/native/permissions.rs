@@ -23,7 +23,7 @@ pub(super) enum Admission {
 pub(super) fn admit<'a>(
     context: &Context,
     session: &mut Session,
-    check: impl FnOnce(&User) -> Result<(), Denial<'a>>,
+    check: impl Fn(&User) -> Result<(), Denial<'a>>,
 ) -> Admission {
     if !context.users.is_confirmed {
         // A gateway's connection is never idle, so all its requests share one timeout.
@@ -31,6 +31,9 @@ pub(super) fn admit<'a>(
             Hold::Waiting => Admission::MustWait,
             Hold::TimedOut(text) => Admission::Refused(Reason::NotServed, text.to_owned()),
         };
+    }
+    if let Some(Err(denial)) = context.command_names().map(|it| check(it.unchanged())) {
+        return Admission::Refused(Reason::Unauthorised, deny(context, session, denial));
     }
     match session.login.user.as_deref().map(check) {
         Some(Err(denial)) => {
