@@ -199,7 +199,7 @@ pub(super) const CONFIG: &[Row] = commands! {
     "config|rewrite" 2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "2.8.0"
         Session(Configure),
         "Write the settings to the configuration file",
-        note: "Refused: edit the file instead.";
+        note: "Only for [`piccolo redis-server`](../start/redis-server.md#config).";
     "config|set" -4 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "2.0.0"
         Session(Configure),
         "Change settings of this node until it restarts",
@@ -211,10 +211,11 @@ pub(super) const CONFIG: &[Row] = commands! {
             `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`, \
             [`busy-reply-threshold`](../applications/scripts.md#long-running-scripts), \
             `pipeline-order`, `leader-placement`, `timeout`, `maxclients`, \
-            `client-output-buffer-limit`, `script-memory-max`. \
+            `client-output-buffer-limit`, `script-memory-max`, `stream-node-max-*`. \
             `notify-keyspace-events`, `local-reads`, `bf-*` and \
             [stored settings](../operations/settings.md) change on all nodes. \
-            `hash-max-listpack-entries` and similar settings are accepted and ignored.";
+            `hash-max-listpack-entries` and similar settings are accepted and ignored. \
+            `piccolo redis-server` accepts [more](../start/redis-server.md#config).";
 };
 
 /// The table rows of the subcommands of LATENCY.

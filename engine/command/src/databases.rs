@@ -29,6 +29,8 @@ const UNLISTED_DATABASE_ERROR: &str = "CROSSSLOT MOVE, COPY and a script's SELEC
      databases in --single-slot-databases, or neither";
 
 const OUT_OF_RANGE_ERROR: &str = "ERR DB index is out of range";
+const ABOVE_LIMIT_ERROR: &str = "ERR DB index is out of range: Piccolo has only the databases 0 to \
+     31. Use one of those, and separate keys by prefixes";
 
 /// Parses a database number.
 ///
@@ -46,7 +48,12 @@ pub fn parse(text: &[u8]) -> Result<Database, &'static str> {
 ///
 /// The error reply for the client.
 pub fn parse_configured(locator: &Locator, text: &[u8]) -> Result<Database, &'static str> {
-    let database = parse(text)?;
+    let is_configured = || {
+        let count = locator.database_count().map_or(0, u8::from);
+        usize::from(count) > Database::COUNT && number::parse_i64(text).is_some_and(|it| it > 0)
+    };
+    let database =
+        parse(text).map_err(|it| if is_configured() { ABOVE_LIMIT_ERROR } else { it })?;
     match locator.database_count() {
         Some(count) if database.number() >= count.get() => Err(OUT_OF_RANGE_ERROR),
         _ => Ok(database),

@@ -303,6 +303,12 @@ macro_rules! settings_table {
         shard SlowlogSlowerThan(i64);
     /// Maximum length of each shard's slow log
     "slowlog-max-len": no_flag().stored(Integer(0, 16_384)), shard SlowlogEntriesMax(usize);
+    /// The most bytes in a batch that approximate trimming removes from a stream; 0 for no limit
+    "stream-node-max-bytes": no_flag().by_default("4096").mutable(Memory),
+        shard StreamBatchBytesMax(usize) in stream_batch_bytes_max;
+    /// The most entries in such a batch; 0 for no limit
+    "stream-node-max-entries": no_flag().by_default("100").mutable(Integer(0, i64::MAX)),
+        shard StreamBatchEntriesMax(usize) in stream_batch_entries_max;
     /// The most keys that each shard tracks for its clients; 0 for no limit
     "tracking-table-max-keys": no_flag().by_default("250000").stored(Integer(0, i64::MAX)),
         shard TrackingKeysMax(usize) in tracking_keys_max;

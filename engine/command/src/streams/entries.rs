@@ -71,7 +71,7 @@ pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         id.write(call.reply);
         return Ok(());
     }
-    let now = call.keyspace.now();
+    let (now, settings) = (call.keyspace.now(), call.keyspace.settings());
     let trimmed = edit_stream(call.keyspace, call.key, |stream| {
         if needs_stream && !stream.as_stream().exists() {
             call.reply.null();
@@ -89,7 +89,7 @@ pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
             idempotence::record_message(stream, message, id, now);
         }
         id.write(call.reply);
-        Ok::<_, BadArgument>(Some(trim.apply(stream)))
+        Ok::<_, BadArgument>(Some(trim.apply(stream, settings)))
     })??;
     let Some(trimmed) = trimmed.filter(|_| call.keyspace.collects_events()) else { return Ok(()) };
     events::notify(call.keyspace, b't', "xadd", call.key);

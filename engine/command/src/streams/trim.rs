@@ -1,6 +1,7 @@
 //! Removing the oldest entries: XTRIM, and the same options of XADD.
 
 use piccolo_resp::Args;
+use piccolo_store::keyspace::settings::CommandSettings;
 
 use super::id::Id;
 use super::layout::{Stream, StreamEditor, edit_stream};
@@ -9,14 +10,6 @@ use crate::arguments::is_keyword;
 use crate::bad_argument::streams::BadStreamArgument;
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
-
-/// The default LIMIT of approximate (`~`) trimming, in entries (source: redis).
-const APPROXIMATE_LIMIT: usize = 10_000;
-
-/// Approximate trimming removes whole batches with the limits of a node of Redis' radix tree
-/// (`stream-node-max-entries` and `stream-node-max-bytes`).
-const BATCH_ENTRIES_MAX: usize = 100;
-const BATCH_BYTES_MAX: usize = 4096;
 
 /// Which entries a trim keeps: the newest `MAXLEN`, or those from `MINID` on.
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +82,11 @@ impl Trim {
     }
 
     /// Trims the stream. Returns the number of entries removed.
-    pub(super) fn apply(self, stream: &mut StreamEditor<'_, '_>) -> usize {
+    pub(super) fn apply(
+        self,
+        stream: &mut StreamEditor<'_, '_>,
+        settings: &CommandSettings,
+    ) -> usize {
         let Some(threshold) = self.threshold else { return 0 };
         let len = stream.as_stream().len();
         let mut surplus = match threshold {
@@ -97,12 +94,13 @@ impl Trim {
             Threshold::MinId(id) => stream.as_stream().count_entries_before(id),
         };
         if self.is_approximate && surplus < len {
-            surplus -= surplus % entries_per_batch(stream.as_stream(), len);
+            surplus -= surplus % entries_per_batch(stream.as_stream(), len, settings);
         }
-        let count = match self.limit.or(self.is_approximate.then_some(APPROXIMATE_LIMIT)) {
-            Some(limit @ 1..) => surplus.min(limit),
-            _ => surplus,
-        };
+        let count =
+            match self.limit.or_else(|| self.is_approximate.then(|| default_limit(settings))) {
+                Some(limit @ 1..) => surplus.min(limit),
+                _ => surplus,
+            };
         match self.policy.filter(|_| count > 0).unwrap_or_default() {
             ReferencePolicy::Keep => {}
             ReferencePolicy::Delete => remove_references_to_oldest(stream, count),
@@ -125,9 +123,21 @@ impl Trim {
     }
 }
 
-/// Goes by the average size of the stream's `len` entries, so that no entry has to be read.
-fn entries_per_batch(stream: Stream<'_>, len: usize) -> usize {
-    (BATCH_BYTES_MAX * len / stream.0.uncompressed_bytes()).clamp(1, BATCH_ENTRIES_MAX)
+/// The default LIMIT of approximate trimming, in entries (source: redis).
+fn default_limit(settings: &CommandSettings) -> usize {
+    match settings.stream_batch_entries_max {
+        0 => 10_000,
+        entries => 100 * entries.min(10_000),
+    }
+}
+
+/// Approximate trimming removes whole batches with the limits of a node of Redis' radix tree. This
+/// goes by the average size of the stream's `len` entries, so that no entry has to be read.
+fn entries_per_batch(stream: Stream<'_>, len: usize, settings: &CommandSettings) -> usize {
+    let [bytes_max, entries_max] =
+        [settings.stream_batch_bytes_max, settings.stream_batch_entries_max]
+            .map(|limit| if limit == 0 { usize::MAX } else { limit });
+    (bytes_max.saturating_mul(len) / stream.0.uncompressed_bytes()).clamp(1, entries_max)
 }
 
 /// As in Redis, the references to entries that were removed earlier stay.
@@ -155,6 +165,7 @@ pub(super) fn xtrim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         return Err(BadArgument::Syntax);
     }
     trim.check(true)?;
-    call.reply.count(edit_stream(call.keyspace, call.key, |stream| trim.apply(stream))?);
+    let settings = call.keyspace.settings();
+    call.reply.count(edit_stream(call.keyspace, call.key, |stream| trim.apply(stream, settings))?);
     Ok(())
 }

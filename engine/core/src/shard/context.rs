@@ -191,6 +191,8 @@ impl Context {
             policy: self.memory.policy,
             lacking_features: self.members.lacking(SUPPORTED),
             bloom_defaults: self.settings.bloom_defaults,
+            stream_batch_bytes_max: self.settings.stream_batch_bytes_max,
+            stream_batch_entries_max: self.settings.stream_batch_entries_max,
         };
     }
 

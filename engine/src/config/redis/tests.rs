@@ -167,7 +167,7 @@ fn a_refusal_has_the_line_and_advice_but_no_secret() {
         ("port 0", "unixsocket"),
         ("save 60", "pairs"),
         ("maxmemory 100", "give"),
-        ("databases 33", "32"),
+        ("databases 0", "between"),
         ("shards 2", "piccolo-shards"),
         ("piccolo-join a:1", "piccolo serve"),
     ] {

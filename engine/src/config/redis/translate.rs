@@ -297,12 +297,16 @@ impl<'a> Translator<'a> {
         self.given.shards = Some(threads.min(cores as u64) as u16);
         let databases = self.last["databases"];
         let count = databases.number(Integer(1, i32::MAX.into()))?;
-        match count {
-            ..=16 => {}
-            17..=32 => self.warn(databases, "keys in databases 16 to 31 are never evicted"),
-            _ => return Err(databases.refuse("the maximum is 32: separate keys by prefixes")),
+        if count > 16 {
+            self.warn(
+                databases,
+                "keys in databases 16 to 31 are never evicted: keep caches in 0 to 15",
+            );
         }
-        self.settings.database_count = NonZeroU8::new(count as u8);
+        if count > 32 {
+            self.warn(databases, "clients can select only 0 to 31: separate more by key prefixes");
+        }
+        self.settings.database_count = NonZeroU8::new(u8::try_from(count).unwrap_or(u8::MAX));
         if let Some(length) = self.nonempty("proto-max-bulk-len") {
             match length.number(Memory)? {
                 bytes if bytes > VALUE_BYTES_MAX as u64 => {

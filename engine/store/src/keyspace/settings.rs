@@ -18,6 +18,8 @@ pub(super) static DEFAULTS: CommandSettings = CommandSettings {
     policy: Policy::Refuse,
     lacking_features: 0,
     bloom_defaults: BloomDefaults::STANDARD,
+    stream_batch_bytes_max: 4096,
+    stream_batch_entries_max: 100,
 };
 
 /// The settings that commands read.
@@ -33,6 +35,10 @@ pub struct CommandSettings {
     pub lacking_features: u64,
     /// The parameters of new Bloom filters.
     pub bloom_defaults: BloomDefaults,
+    /// `stream-node-max-bytes`; 0 for no limit.
+    pub stream_batch_bytes_max: usize,
+    /// `stream-node-max-entries`; 0 for no limit.
+    pub stream_batch_entries_max: usize,
 }
 
 impl Default for CommandSettings {

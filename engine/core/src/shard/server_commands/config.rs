@@ -100,7 +100,10 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'stat
     ];
     let mut all = fixed.map(|(name, value)| (name, text(value))).to_vec();
     let of_port = if is_cluster { 16 } else { 32 };
-    all.push(("databases", text(context.locator.database_count().map_or(of_port, u8::from))));
+    all.push((
+        "databases",
+        text(context.locator.database_count().map_or(of_port, |it| it.get().min(32))),
+    ));
     all.extend(COMPACT_ENCODING_SETTINGS.map(|(name, limit)| (name, text(limit))));
     for (name, value) in shared.settings.of_node() {
         all.push((name, text(shared.settings.stored(name).unwrap_or(value))));

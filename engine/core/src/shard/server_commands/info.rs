@@ -11,6 +11,7 @@ use piccolo_command::number::{CommandNumber, OTHER};
 use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::{self as command, REDIS_VERSION};
 use piccolo_resp::Args;
+use piccolo_schema::database::Database;
 use piccolo_schema::features::{FIELD_EXPIRY, KEY_COUNTS, has};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_store::Policy;
@@ -259,7 +260,7 @@ fn write_server_section(&InfoInput { context, session, .. }: &InfoInput<'_>, tex
     field(text, "piccolo_shards", context.shards);
     // For `piccolo import`, which may be denied CONFIG GET.
     if let Some(count) = context.locator.database_count() {
-        field(text, "piccolo_databases", count);
+        field(text, "piccolo_databases", usize::from(count.get()).min(Database::COUNT));
     }
     field(text, "os", system);
     field(text, "arch_bits", usize::BITS);
