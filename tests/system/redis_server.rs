@@ -202,12 +202,10 @@ fn config_needs_and_recommends_no_admin_port() {
     server.with("first", "", |client| {
         assert_eq!(client.call(&["CONFIG", "SET", "loglevel", "debug"]), Reply::ok());
         assert_eq!(setting(client, "loglevel"), "debug");
-        for words in [&["CONFIG", "REWRITE"][..], &["CONFIG", "SET", "replicas", "2"]] {
-            let reply = client.call(words);
-            assert!(reply.error().is_some_and(|it| !it.contains("piccolo config")), "{reply:?}");
-        }
+        let reply = client.call(&["CONFIG", "SET", "replicas", "2"]);
+        assert!(reply.error().is_some_and(|it| !it.contains("piccolo config")), "{reply:?}");
     });
-    server.with("second", "", |client| assert_eq!(setting(client, "loglevel"), "info"));
+    server.with("second", "", |client| assert_eq!(setting(client, "loglevel"), "notice"));
 }
 
 #[test]

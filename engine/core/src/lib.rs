@@ -19,6 +19,8 @@ pub mod admin_status;
 mod cache;
 pub mod cluster_time;
 mod deprecated;
+#[doc(hidden)]
+pub mod directives;
 pub mod interface;
 mod leadership;
 pub mod lease_grants;

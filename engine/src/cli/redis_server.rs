@@ -19,7 +19,9 @@ use piccolo_program::{logger, process_list, text};
 
 use crate::config::ServeConfig;
 use crate::config::flags::ServeArguments;
-use crate::config::redis::{Directive, Notes, ProcessSettings, Translation, syntax, translate};
+use crate::config::redis::{
+    Directive, Notes, ProcessSettings, Rewriter, Translation, syntax, translate,
+};
 use crate::io::{self, NodeError, Progress, ServeError};
 use log_output::LogOutput;
 use supervisor::Supervisor;
@@ -69,11 +71,13 @@ fn version() -> String {
 fn configure_and_run(words: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
     let arguments = read_arguments(words)?;
     let (print_config, is_daemon) = (arguments.print_config, daemon::is_this_process());
-    let directives = if is_daemon { daemon::detach()? } else { sources::load(arguments)? };
+    let loaded = if is_daemon { daemon::detach()? } else { sources::load(arguments)? };
     let dir = std::env::current_dir().map_err(|why| format!("the working directory: {why}"))?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let Translation { given, settings, files, process, notes } =
+    let (path, directives) = loaded.clone();
+    let Translation { given, mut settings, files, process, notes } =
         translate(&directives, &dir, cores)?;
+    settings.rewriter = path.map(|path| Rewriter::new(path, dir.clone(), directives));
     let mut config =
         ServeConfig::load(ServeArguments { given, config: None, print_config }, cores)?;
     config.redis_files = Some((files, dump::load));
@@ -84,7 +88,7 @@ fn configure_and_run(words: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
     }
     let supervisor = Supervisor::new(&process);
     if process.daemonize && !is_daemon && !supervisor.is_systemd() {
-        return Ok(daemon::start(&directives).map_err(|why| format!("cannot daemonize: {why}"))?);
+        return Ok(daemon::start(&loaded).map_err(|why| format!("cannot daemonize: {why}"))?);
     }
     serve(config, &process, notes, &supervisor)
 }

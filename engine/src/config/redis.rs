@@ -1,10 +1,11 @@
 //! Redis' configuration, and its translation into the table of settings.
 //!
-//! [`syntax`] turns files and arguments into directives, and [`table`] says what each one means.
+//! [`syntax`] turns files and arguments into directives, and [`piccolo_core::directives`] says what
+//! each one means.
 
 mod listeners;
+mod rewrite;
 pub(crate) mod syntax;
-pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 mod translate;
@@ -18,7 +19,16 @@ use piccolo_command::command_names::CommandNames;
 use piccolo_core::shard::{StartupSettings, normalize_setting};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use rewrite::Rewriter;
 pub(crate) use translate::{Notes, ProcessSettings, Translation, translate};
+
+/// The start of a directive that gives any flag of `piccolo serve`.
+const FLAG_PREFIX: &str = "piccolo-";
+
+/// The directives that take any number of values. The others take one.
+const LISTS: &str = "bind client-output-buffer-limit latency-tracking-info-percentiles \
+    loadmodule oom-score-adj-values rdma-bind rename-command replicaof save sentinel \
+    shutdown-on-sigint shutdown-on-sigterm user";
 
 /// Why a configuration is refused: the place, the cause, and what to do. It quotes no password.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,6 +41,8 @@ pub(crate) struct ExtraSettings {
     /// In the format of an ACL file; empty if the configuration defines none.
     pub(crate) users: String,
     pub(crate) command_names: Option<CommandNames>,
+    /// `None` if the server has started without a file.
+    pub(crate) rewriter: Option<Rewriter>,
     pub(crate) of_shards: StartupSettings,
     pub(crate) database_count: Option<NonZeroU8>,
     /// If not, the default of `--single-slot-databases` is only for a new directory.
@@ -45,6 +57,17 @@ pub(crate) struct Directive {
     /// In lower case.
     pub(crate) name: String,
     pub(crate) values: Vec<String>,
+    pub(crate) source: Source,
+}
+
+/// Where a directive is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Source {
+    File,
+    /// A file that the main file includes.
+    Included,
+    /// The command line, standard input, or a file that they include.
+    Arguments,
 }
 
 impl Directive {
@@ -54,7 +77,7 @@ impl Directive {
 
     /// Whether its values may include a password, or the secret name of a command.
     pub(crate) fn is_secret(&self) -> bool {
-        let name = self.name.trim_start_matches(table::FLAG_PREFIX);
+        let name = self.name.trim_start_matches(FLAG_PREFIX);
         matches!(name, "user" | "rename-command")
             || piccolo_command::secrets::is_setting(name.as_bytes())
     }
@@ -88,4 +111,8 @@ impl Directive {
     fn number(&self, syntax: Syntax) -> Result<u64, Refusal> {
         self.normalized(syntax)?.parse().map_err(|why| self.refuse(why))
     }
+}
+
+fn is_among(names: &str, name: &str) -> bool {
+    names.split(' ').any(|it| it == name)
 }

@@ -167,7 +167,11 @@ impl ShardFactory<'_> {
         {
             wal_loader.segment_bytes = wal_loader.segment_bytes.min(limits.wal);
         }
-        let redis_settings = redis_directory::settings(config);
+        let mut redis_settings = redis_directory::settings(config);
+        if let Some((settings, extras)) = redis_settings.as_mut().zip(config.redis_extras.as_ref())
+        {
+            settings.config_file = extras.rewriter.as_ref().map(|it| it.path.clone());
+        }
         let build = |index| {
             let mut shard = self.build_shard(index, directory.as_ref(), container_bytes, container);
             if let Some(settings) = &redis_settings {

@@ -1,12 +1,12 @@
 //! The files of the ACL users: the user table in the node's directory, and `--aclfile`. A thread of
 //! their own writes them, so that neither a shard nor the reactor waits for an fsync.
-//! It also writes the settings table.
+//! It also writes the settings table, and `redis.conf`.
 
 mod watch;
 
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -15,6 +15,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use piccolo_command::acl::audit::AuditEvent;
+use piccolo_core::directives::RunningConfig;
 use piccolo_core::users::{SharedUsers, TABLE_BYTES_MAX, UserFiles, UserTable, Vote};
 use piccolo_program::audit;
 
@@ -22,6 +23,7 @@ use super::error::{NodeError, ServeError};
 use super::signals::ignore_sigxfsz;
 use super::wal_fsync::sync_directory;
 use crate::config::ServeConfig;
+use crate::config::redis::Rewriter;
 use watch::AclFileWatch;
 
 /// The node's vote. It has no copy: a node that loses it becomes a new voter.
@@ -90,7 +92,8 @@ pub(super) fn start(
             users.audit.command_names.get_or_init(|| names.clone());
         }
     }
-    if directory.or(acl_file).is_none() {
+    let rewriter = redis_extras.as_ref().and_then(|it| it.rewriter.clone());
+    if directory.or(acl_file).is_none() && rewriter.is_none() {
         return Ok(None);
     }
     ignore_sigxfsz().map_err(ServeError::System)?;
@@ -100,6 +103,7 @@ pub(super) fn start(
         directory: directory.map(Path::to_owned).unwrap_or_default(),
         acl_file: acl_file.map(Path::to_owned).unwrap_or_default(),
         watch: acl_file.filter(|_| given.watches_acl_file == Some(true)).map(AclFileWatch::new),
+        rewriter,
         must_stop: must_stop.clone(),
     };
     let thread = thread::Builder::new().name("user-files".into()).spawn(move || writer.run());
@@ -169,6 +173,7 @@ struct FileWriter {
     directory: PathBuf,
     acl_file: PathBuf,
     watch: Option<AclFileWatch>,
+    rewriter: Option<Rewriter>,
     must_stop: Arc<AtomicBool>,
 }
 
@@ -189,7 +194,10 @@ impl FileWriter {
             }
             is_failing = error.is_some();
             while let Some(request) = self.users.take_acl_file_request() {
-                let text = self.use_acl_file(request.text_to_write());
+                let text = match request.running_config() {
+                    Some(running) => self.rewrite_config(running).map(|()| Vec::new()),
+                    None => self.use_acl_file(request.text_to_write()),
+                };
                 self.users.finish_acl_file_request(request, text.map_err(|why| why.to_string()));
             }
             if is_last {
@@ -226,6 +234,19 @@ impl FileWriter {
         replace(&path, &vote.encode()).map(|()| self.users.on_vote_stored(vote))
     }
 
+    fn rewrite_config(&mut self, running: &RunningConfig) -> io::Result<()> {
+        let rewriter = self.rewriter.as_mut().ok_or(ErrorKind::NotFound)?;
+        // A symbolic link stays one.
+        let path = rewriter.path.canonicalize()?;
+        let text = rewriter.rewrite(&read(&path)?, running).map_err(io::Error::other)?;
+        replace_like(&path, &text, Some(&path.metadata()?)).map_err(|why| {
+            io::Error::other(format!(
+                "{why}: the server must be able to replace {}",
+                path.display()
+            ))
+        })
+    }
+
     /// Writes the ACL file, or reads and returns it.
     fn use_acl_file(&self, text_to_write: Option<&[u8]>) -> io::Result<Vec<u8>> {
         let Some(text) = text_to_write else { return read(&self.acl_file) };
@@ -245,11 +266,22 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Replaces a file, so that a crash leaves either the old contents or the new.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_like(path, bytes, None)
+}
+
+/// As [`replace`]. The file gets the mode of `original`, and its owners as far as that is allowed.
+fn replace_like(path: &Path, bytes: &[u8], original: Option<&Metadata>) -> io::Result<()> {
     // Several nodes may share one ACL file.
     let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));
     drop(fs::remove_file(&temporary));
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(bytes).and_then(|()| piccolo_os::sync_all(&file));
+    let prepared = original.map_or(Ok(()), |original| {
+        drop(fchown(&file, None, Some(original.gid())));
+        drop(fchown(&file, Some(original.uid()), None));
+        file.set_permissions(original.permissions())
+    });
+    let written =
+        prepared.and_then(|()| file.write_all(bytes)).and_then(|()| piccolo_os::sync_all(&file));
     written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| {
         drop(fs::remove_file(&temporary));
     })?;

@@ -20,6 +20,7 @@ fn only_the_table_names_a_setting_that_has_a_field_in_the_shard() {
         BACKUP_MESSAGES,
         "engine/command/",
         // The directives of redis.conf, some of which have the name of a setting.
+        "engine/core/src/directives/",
         "engine/src/config/redis/",
         "engine/src/tls/ports.rs",
         "engine/core/src/shard/server_commands/client.rs",

@@ -231,6 +231,7 @@ impl Context {
         match setting {
             Setting::MemoryMax(bytes) => self.set_memory_limit(*bytes),
             Setting::Policy(policy) => self.memory.policy = *policy,
+            Setting::ValueBytesMax(bytes) => self.settings.limits.bulk_bytes_max = *bytes,
             Setting::ClientsMax(count) => self.set_clients_max(*count),
             Setting::Password(password) => {
                 let before = std::mem::replace(&mut self.settings.password, password.clone());

@@ -1,5 +1,5 @@
 //! What the file thread does for the users: it stores the table and the vote in the node's
-//! directory, and reads and writes the ACL file.
+//! directory, reads and writes the ACL file, and rewrites `redis.conf`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use piccolo_command::acl::{Passwords, RuleDefaults, Sha256};
 
 use super::change::replace_users;
 use super::{AnyTable, Change, SharedUsers, UserTable, Users, Vote, lock};
+use crate::directives::RunningConfig;
 use crate::register::{LARGE_CHANGES_MAX, Origin, Replica, Table, Value, Version};
 
 const NO_ACL_FILE_ERROR: &str = "ERR This Redis instance is not configured to use an ACL file. \
@@ -32,7 +33,7 @@ impl fmt::Debug for UserFiles {
     }
 }
 
-/// An ACL LOAD or ACL SAVE that waits for the file thread.
+/// An ACL LOAD, ACL SAVE or CONFIG REWRITE that waits for the file thread.
 #[derive(Debug)]
 pub struct AclFileRequest {
     origin: Origin,
@@ -43,13 +44,24 @@ pub struct AclFileRequest {
 pub(super) enum FileOperation {
     Read(RuleDefaults),
     Write(Vec<u8>),
+    RewriteConfig(RunningConfig),
 }
 
 impl AclFileRequest {
+    /// What to save, if this is a CONFIG REWRITE.
+    #[doc(hidden)]
+    pub fn running_config(&self) -> Option<&RunningConfig> {
+        if let FileOperation::RewriteConfig(running) = &self.operation {
+            Some(running)
+        } else {
+            None
+        }
+    }
+
     /// What ACL SAVE writes; `None` for ACL LOAD.
     pub fn text_to_write(&self) -> Option<&[u8]> {
         match &self.operation {
-            FileOperation::Read(_) => None,
+            FileOperation::Read(_) | FileOperation::RewriteConfig(_) => None,
             FileOperation::Write(text) => Some(text),
         }
     }
@@ -147,6 +159,10 @@ impl SharedUsers {
         let effect = match operation {
             FileOperation::Read(_) => "No user was changed",
             FileOperation::Write(_) => "The file was not saved",
+            FileOperation::RewriteConfig(_) => {
+                let outcome = text.map_err(|why| format!("ERR Rewriting config file: {why}"));
+                return self.with_replica(|replica| replica.finish(&origin, outcome.map(|_| None)));
+            }
         };
         let loaded = text.and_then(|text| match operation {
             FileOperation::Read(defaults) => {
@@ -157,7 +173,7 @@ impl SharedUsers {
                     Ok(Some(file))
                 }
             }
-            FileOperation::Write(_) => Ok(None),
+            FileOperation::Write(_) | FileOperation::RewriteConfig(_) => Ok(None),
         });
         self.with_replica(|replica| match loaded {
             Ok(Some(file)) => replica.propose(Change::Load(file), origin),
@@ -185,6 +201,11 @@ impl SharedUsers {
         self.acl_file().ok_or(NO_ACL_FILE_ERROR)?;
         self.with_replica(|it| it.request_acl_file(origin, FileOperation::Read(defaults)));
         Ok(())
+    }
+
+    /// CONFIG REWRITE: the file thread edits the file.
+    pub(crate) fn rewrite_config(&self, origin: Origin, running: RunningConfig) {
+        self.with_replica(|it| it.request_acl_file(origin, FileOperation::RewriteConfig(running)));
     }
 
     /// ACL SAVE: the cluster remembers the file, and then the file thread writes it.

@@ -9,7 +9,7 @@ use std::process::{ExitCode, Stdio};
 
 use piccolo_program::exit::print_stderr;
 
-use crate::config::redis::Directive;
+use super::sources::Loaded;
 
 /// Set in the daemon.
 const VARIABLE: &str = "_PICCOLO_DAEMON";
@@ -21,12 +21,12 @@ pub(super) fn is_this_process() -> bool {
 }
 
 /// In the parent: starts the daemon, and waits until it is ready or has failed.
-pub(super) fn start(directives: &[Directive]) -> io::Result<ExitCode> {
+pub(super) fn start(loaded: &Loaded) -> io::Result<ExitCode> {
     let mut command = piccolo_program::process_list::this_program()?;
     command.args(env::args_os().skip(1)).env(VARIABLE, "1");
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut daemon = command.spawn()?;
-    daemon.stdin.take().expect("it is piped").write_all(&serde_json::to_vec(directives)?)?;
+    daemon.stdin.take().expect("it is piped").write_all(&serde_json::to_vec(loaded)?)?;
     let mut message = Vec::new();
     BufReader::new(daemon.stderr.take().expect("it is piped")).read_until(READY, &mut message)?;
     if message.last() == Some(&READY) {
@@ -41,7 +41,7 @@ pub(super) fn start(directives: &[Directive]) -> io::Result<ExitCode> {
 }
 
 /// In the daemon: leaves the terminal's session, and returns the parent's directives.
-pub(super) fn detach() -> io::Result<Vec<Directive>> {
+pub(super) fn detach() -> io::Result<Loaded> {
     rustix::process::setsid()?;
     Ok(serde_json::from_reader(io::stdin().lock())?)
 }

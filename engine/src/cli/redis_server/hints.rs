@@ -4,17 +4,17 @@ use std::path::Path;
 
 use clap::error::{ContextKind, ErrorKind};
 use piccolo_admin_api::settings::row;
+use piccolo_core::directives::{Effect, find};
 
 use super::sources;
-use crate::config::redis::table::{self, Effect};
 
 /// The message for a usage error of `piccolo serve`, if the argument is one for Redis.
 pub(in crate::cli) fn for_argument(error: &clap::Error) -> Option<String> {
     let is_unknown = error.kind() == ErrorKind::UnknownArgument;
     let argument = error.get(ContextKind::InvalidArg).filter(|_| is_unknown)?.to_string();
     let Some(name) = argument.strip_prefix("--") else { return for_file(argument.as_ref()) };
-    let flag = match table::effect(name)? {
-        Effect::Refused { advice, .. } => {
+    let flag = match find(name)?.effect {
+        Effect::Refused { advice } => {
             return Some(format!("{argument} is an option of Redis: {advice}"));
         }
         Effect::Setting(flag) | Effect::Combined(Some(flag)) => row(flag),
@@ -32,7 +32,7 @@ pub(in crate::cli) fn for_argument(error: &clap::Error) -> Option<String> {
 pub(in crate::cli) fn for_file(path: &Path) -> Option<String> {
     // A pipe cannot be read again.
     let directives = path.is_file().then(|| sources::read_file(path))?.ok()?;
-    table::effect(&directives.first()?.name)?;
+    find(&directives.first()?.name)?;
     // Some keys of TOML have the names of directives.
     if directives.iter().any(|it| it.values.first().is_some_and(|word| word.starts_with('='))) {
         return None;

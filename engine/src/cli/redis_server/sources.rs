@@ -8,20 +8,26 @@ use piccolo_command::glob;
 use piccolo_program::config_file::FILE_BYTES_MAX;
 
 use crate::config::redis::syntax::{self, Arguments};
-use crate::config::redis::{Directive, Refusal};
+use crate::config::redis::{Directive, Refusal, Source};
 
 /// Ends a cycle of files that include each other.
 const INCLUDE_DEPTH_MAX: usize = 16;
 const WILDCARDS: [char; 3] = ['*', '?', '['];
 
+/// The absolute path of the main file, if that is a regular file, and all directives.
+pub(super) type Loaded = (Option<PathBuf>, Vec<Directive>);
+
 /// As in Redis, each `dir` changes the working directory, and so the meaning of later paths.
-pub(super) fn load(arguments: Arguments) -> Result<Vec<Directive>, Refusal> {
+pub(super) fn load(arguments: Arguments) -> Result<Loaded, Refusal> {
+    let path = arguments.file.as_ref().and_then(|it| std::path::absolute(it).ok());
+    let path = path.filter(|it| it.is_file() && it.to_str().is_some());
     let mut given = arguments.file.as_deref().map_or(Ok(Vec::new()), read_matching)?;
+    set_source(&mut given, Source::File);
     if arguments.reads_stdin {
         given.extend(read("standard input", Ok(io::stdin()))?);
     }
     given.extend(arguments.options);
-    follow(given, 0)
+    Ok((path, follow(given, 0)?))
 }
 
 pub(super) fn read_file(path: &Path) -> Result<Vec<Directive>, Refusal> {
@@ -37,7 +43,11 @@ fn follow(given: Vec<Directive>, depth: usize) -> Result<Vec<Directive>, Refusal
             }
             "include" => {
                 let included = read_matching(directive.value()?);
-                all.extend(follow(included.map_err(|why| directive.refuse(why))?, depth + 1)?);
+                let mut included = included.map_err(|why| directive.refuse(why))?;
+                if directive.source != Source::Arguments {
+                    set_source(&mut included, Source::Included);
+                }
+                all.extend(follow(included, depth + 1)?);
             }
             "dir" => {
                 let path = directive.value()?;
@@ -49,6 +59,12 @@ fn follow(given: Vec<Directive>, depth: usize) -> Result<Vec<Directive>, Refusal
         }
     }
     Ok(all)
+}
+
+fn set_source(directives: &mut [Directive], source: Source) {
+    for directive in directives {
+        directive.source = source;
+    }
 }
 
 fn read_matching(pattern: &str) -> Result<Vec<Directive>, Refusal> {

@@ -4,9 +4,15 @@ use std::borrow::Cow;
 
 use piccolo_resp::inline;
 
-use super::{Directive, Refusal};
+use super::{Directive, Refusal, Source};
 
 const COMMAND_LINE: &str = "command line";
+
+/// Starts a directive that Redis takes for a comment.
+pub(super) const OWN_LINE_PREFIX: &str = "#@piccolo ";
+
+/// The text of a line, and its directive.
+type Line = (Vec<u8>, Option<Directive>);
 
 /// The arguments of `redis-server`. Its sources are in ascending order of precedence.
 #[derive(Debug, Default)]
@@ -50,17 +56,36 @@ pub(crate) fn parse_arguments(all: &[String]) -> Result<Arguments, Refusal> {
 
 /// The directives in a file. Its comments may be in any encoding.
 pub(crate) fn parse_file(name: &str, bytes: &[u8]) -> Result<Vec<Directive>, Refusal> {
+    Ok(parse_lines(name, bytes)?.0.into_iter().filter_map(|(_, directive)| directive).collect())
+}
+
+/// All lines of a file, and its line break.
+pub(super) fn parse_lines(name: &str, bytes: &[u8]) -> Result<(Vec<Line>, &'static str), Refusal> {
     let text = from_utf16(bytes).filter(|text| !text.contains(&0));
     let text = text.ok_or_else(|| Refusal(format!("{name} is not text: save it as UTF-8")))?;
     let line_break = if text.contains(&b'\n') { b'\n' } else { b'\r' };
     // Windows' `copy a+b` appends Ctrl-Z, and keeps the byte order mark of each part.
-    let lines = text.strip_suffix(b"\x1a").unwrap_or(&text).split(|byte| *byte == line_break);
-    lines
-        .map(|line| line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii())
-        .zip(1..)
-        .filter(|(line, _)| !line.starts_with(b"#"))
-        .filter_map(|(line, number)| parse_line(format!("{name} line {number}"), line).transpose())
-        .collect()
+    let text = text.strip_suffix(b"\x1a").unwrap_or(&text);
+    let mut lines = Vec::new();
+    for (line, number) in text.split_inclusive(|byte| *byte == line_break).zip(1..) {
+        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+        let line = line.strip_suffix(b"\n").unwrap_or(line);
+        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        let directive =
+            match line.strip_prefix(OWN_LINE_PREFIX.as_bytes()).unwrap_or(line).trim_ascii() {
+                [b'#', ..] => None,
+                words => parse_line(format!("{name} line {number}"), words)?,
+            };
+        lines.push((line.to_vec(), directive));
+    }
+    Ok((lines, if text.windows(2).any(|it| it == b"\r\n") { "\r\n" } else { "\n" }))
+}
+
+/// The inverse of [`words`] for one word.
+pub(super) fn quoted(word: &str) -> String {
+    let escaped = word.as_bytes().escape_ascii().to_string();
+    let is_plain = escaped == word && !word.is_empty() && !word.contains(' ');
+    if is_plain { escaped } else { format!("\"{escaped}\"") }
 }
 
 pub(super) fn words(line: &[u8]) -> Result<Vec<String>, &'static str> {
@@ -74,7 +99,7 @@ fn parse_line(place: String, line: &[u8]) -> Result<Option<Directive>, Refusal> 
     if let Some((name, _)) = name.split_once(['=', ':', '\u{a0}']) {
         return Err(Refusal(format!("{place}: {name}: write a plain space before the value")));
     }
-    Ok(Some(Directive { place, name, values: words.collect() }))
+    Ok(Some(Directive { place, name, values: words.collect(), source: Source::Arguments }))
 }
 
 /// Converts the text to UTF-8 if it is in UTF-16, as PowerShell writes it.

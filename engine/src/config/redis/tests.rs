@@ -2,10 +2,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use piccolo_admin_api::settings::row;
+use piccolo_core::directives::{Effect, TABLE};
 use piccolo_wal::SyncPolicy;
 use proptest::prelude::*;
 
-use super::table::{Effect, TABLE};
 use super::*;
 
 fn translated(text: &str) -> Result<Translation, Refusal> {
@@ -68,9 +68,9 @@ fn an_option_without_a_value_does_not_hide_the_password() {
 #[test]
 fn the_table_has_each_directive_once_and_names_real_flags() {
     let mut seen = BTreeSet::new();
-    for (names, effect) in TABLE {
-        assert_eq!(names.split(' ').find(|name| !seen.insert(*name)), None);
-        if let Effect::Setting(flag) | Effect::Combined(Some(flag)) = *effect {
+    for directive in TABLE {
+        assert_eq!(directive.names().find(|name| !seen.insert(*name)), None);
+        if let Effect::Setting(flag) | Effect::Combined(Some(flag)) = directive.effect {
             assert!(row(flag).is_some(), "{flag}");
         }
     }
@@ -180,7 +180,7 @@ fn a_refusal_has_the_line_and_advice_but_no_secret() {
 proptest! {
     #[test]
     fn any_quoted_value_is_read_back(value in ".*") {
-        let text = format!("requirepass \"{}\"", value.as_bytes().escape_ascii());
+        let text = format!("requirepass {}", syntax::quoted(&value));
         let directives = syntax::parse_file("r.conf", text.as_bytes()).unwrap();
         prop_assert_eq!(directives[0].value(), Ok(value.as_str()));
     }

@@ -7,38 +7,17 @@ use std::path::{Path, PathBuf};
 
 use piccolo_admin_api::settings::Syntax::{self, Choice, Integer, Memory};
 use piccolo_admin_api::settings::{Row, row};
+use piccolo_core::directives::{
+    Change, Effect, SUBSTITUTE_WARNING, TABLE, canonical, find, substitute,
+};
 use piccolo_core::shard::RedisSettings;
 use piccolo_program::exit::one_line;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
-use super::table::{self, Effect, FLAG_PREFIX, LISTS, is_among};
-use super::{Directive, ExtraSettings, Refusal, syntax};
+use super::{Directive, ExtraSettings, FLAG_PREFIX, LISTS, Refusal, Source, is_among};
 use crate::config::{GivenSettings, RedisFiles};
 
 const YES_OR_NO: Syntax = Choice(&["yes", "no"]);
-
-/// Redis' defaults for the directives that the translation needs.
-const DEFAULTS: &str = "appenddirname appendonlydir
-    appendfilename appendonly.aof
-    appendfsync everysec
-    appendonly no
-    bind * -::*
-    busy-reply-threshold 5000
-    daemonize no
-    databases 16
-    dbfilename dump.rdb
-    io-threads 1
-    log-format legacy
-    logfile ''
-    loglevel notice
-    pidfile ''
-    port 6379
-    protected-mode yes
-    save 3600 1 300 100 60 10000
-    supervised no
-    tls-auth-clients yes
-    tls-auth-clients-user off
-    tls-port 0";
 
 /// The flags that make a node most like one Redis.
 const DEFAULT_FLAGS: [&str; 5] = [
@@ -51,9 +30,6 @@ const DEFAULT_FLAGS: [&str; 5] = [
     // Several servers often share a machine.
     "--pin=off",
 ];
-
-/// The directives that CONFIG GET reports as they are written.
-const REPORTED: &str = "appendonly daemonize logfile loglevel pidfile supervised";
 
 /// The files of the modules whose commands are built in, without `lib` and extensions.
 const BUILT_IN_MODULES: &str = "json rejson redisjson redisbloom rebloom valkey_bloom";
@@ -95,11 +71,11 @@ pub(crate) fn translate(
     cores: usize,
 ) -> Result<Translation, Refusal> {
     directives.iter().try_for_each(check_form)?;
-    let defaults = syntax::parse_file("defaults", DEFAULTS.as_bytes())?;
+    let defaults = defaults();
     let all = defaults.iter().chain(directives);
     let mut translator = Translator {
         directives,
-        last: all.map(|it| (table::canonical(&it.name), it)).collect(),
+        last: all.map(|it| (canonical(&it.name), it)).collect(),
         dir,
         given: GivenSettings::parse(DEFAULT_FLAGS.map(String::from).into_iter())
             .expect("the default flags are valid"),
@@ -122,7 +98,7 @@ pub(crate) fn translate(
 
 pub(super) struct Translator<'a> {
     pub(super) directives: &'a [Directive],
-    /// The directive that counts for each name. Every name in [`DEFAULTS`] has one.
+    /// The directive that counts for each name. Every name in [`defaults`] has one.
     pub(super) last: BTreeMap<&'a str, &'a Directive>,
     dir: &'a Path,
     pub(super) given: GivenSettings,
@@ -171,15 +147,23 @@ impl<'a> Translator<'a> {
 
     fn follow_table(&mut self) -> Result<(), Refusal> {
         for (name, directive) in self.last.clone() {
-            let has = |value: &str| directive.values.join(" ").eq_ignore_ascii_case(value);
-            match table::effect(name) {
-                Some(Effect::Setting(name)) => {
-                    self.set_row(directive, row(name).expect("the table names rows"))?;
+            let Some(definition) = find(name) else { continue };
+            let value = definition.reported(&directive.values.join(" "));
+            let is_default = value == definition.default;
+            match definition.effect {
+                Effect::Setting(flag) => {
+                    match self.set_row(directive, row(flag).expect("the table names rows")) {
+                        // Release 0.5.0 starts with any value of these.
+                        Err(Refusal(why)) if name.starts_with("stream-") => {
+                            self.notes.warnings.push(why)
+                        }
+                        outcome => outcome?,
+                    }
                 }
-                Some(Effect::Irrelevant) => _ = self.notes.irrelevant.insert(name.to_owned()),
-                Some(Effect::Differs { like, how }) if !has(like) => self.warn(directive, how),
-                Some(Effect::Refused { unless, advice })
-                    if !unless.is_some_and(|it| has(it) || has("")) =>
+                Effect::Irrelevant => _ = self.notes.irrelevant.insert(directive.name.clone()),
+                Effect::Differs { how } if !is_default => self.warn(directive, how),
+                Effect::Refused { advice }
+                    if definition.change == Change::NoValue || !is_default && !value.is_empty() =>
                 {
                     return Err(directive.refuse(format_args!("not supported: {advice}")));
                 }
@@ -211,6 +195,10 @@ impl<'a> Translator<'a> {
     }
 
     fn set_row(&mut self, directive: &Directive, row: &Row) -> Result<(), Refusal> {
+        if let Some(nearest) = substitute(&directive.name, directive.value()?.as_bytes()) {
+            self.warn(directive, SUBSTITUTE_WARNING);
+            return self.set(directive, row.name, nearest);
+        }
         let value = match (row.syntax, directive.value()?.parse::<i64>()) {
             (Integer(_, most), Ok(number)) if number > most => {
                 self.warn(directive, format_args!("lowered to the maximum of {most}"));
@@ -230,7 +218,10 @@ impl<'a> Translator<'a> {
     /// The node has a WAL if Redis would write its keys to disk in any way.
     fn set_persistence(&mut self, port: u16) -> Result<RedisFiles, Refusal> {
         let save_points = self.save_points()?;
-        let reported = REPORTED.split(' ').map(|it| (it.into(), self.last[it].values.join(" ")));
+        let reported = self.last.iter().filter_map(|(name, directive)| {
+            let definition = find(name).filter(|it| it.change != Change::NoValue)?;
+            Some(((*name).to_owned(), definition.reported(&directive.values.join(" "))))
+        });
         let files = RedisFiles {
             dir: self.dir.to_owned(),
             dbfilename: self.file_name("dbfilename")?,
@@ -364,11 +355,27 @@ impl<'a> Translator<'a> {
     }
 }
 
+/// Redis' defaults for the directives that the translation needs.
+fn defaults() -> Vec<Directive> {
+    let needed = TABLE.iter().filter(|it| match it.name() {
+        "busy-reply-threshold" => true,
+        "dir" | "proto-max-bulk-len" => false,
+        _ => matches!(it.effect, Effect::Combined(_)) && it.change != Change::NoValue,
+    });
+    let directives = needed.map(|it| Directive {
+        place: "defaults".into(),
+        name: it.name().into(),
+        values: vec![it.default.into()],
+        source: Source::File,
+    });
+    directives.collect()
+}
+
 /// Checks even a directive that is overridden or has no effect: an option that lacks its value
 /// takes in the next one, which may be `--requirepass`.
 fn check_form(directive: &Directive) -> Result<(), Refusal> {
-    let name = table::canonical(&directive.name);
-    if table::effect(name).is_none() && !name.starts_with(FLAG_PREFIX) {
+    let name = canonical(&directive.name);
+    if find(name).is_none() && !name.starts_with(FLAG_PREFIX) {
         return Err(directive.refuse(match row(name) {
             Some(_) => format!("this is a flag of `piccolo serve`: write {FLAG_PREFIX}{name}"),
             None => "unknown directive: correct or remove it".to_owned(),

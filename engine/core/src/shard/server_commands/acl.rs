@@ -99,7 +99,7 @@ impl ServerCommandCall<'_> {
         })
     }
 
-    fn change_users(
+    pub(super) fn change_users(
         &mut self,
         submit: impl FnOnce(&SharedUsers, Origin) -> Result<(), &'static str>,
     ) -> bool {

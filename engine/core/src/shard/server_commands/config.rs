@@ -1,6 +1,8 @@
 //! The CONFIG command: reads a node's settings, and changes some of them at run time.
 
-use std::collections::BTreeMap;
+mod directives;
+
+use std::collections::BTreeSet;
 
 use piccolo_admin_api::settings::{Row, config_row, row};
 use piccolo_command::acl::DEFAULT_USER;
@@ -15,7 +17,6 @@ use super::info;
 use crate::shard::clients::session::{ListenerKind, Session};
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
-use crate::shard::context::settings::redis::parse_persistence;
 use crate::shard::context::settings::storable::{self, EVENTS};
 use crate::shard::context::settings::text::{
     NOT_AN_INTEGER_ERROR, parse_memory_size, parse_setting,
@@ -25,12 +26,12 @@ use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
 use crate::users::Assignment;
 
-const REWRITE_UNSUPPORTED_ERROR: &str =
-    "ERR Rewriting config file: not supported, edit the file instead";
+const REWRITE_UNSUPPORTED_ERROR: &str = "ERR Rewriting config file: not supported, edit the file \
+    instead, or store a setting for the cluster with `piccolo config set`";
 
 /// Redis' settings for the compact encoding of collections (listpack, ziplist, intset). Here the
 /// limits are fixed. No reply about elements depends on them, so CONFIG SET accepts any number to
-/// keep tuning tools working; CONFIG GET reports the actual limits.
+/// keep tuning tools working; under `piccolo serve`, CONFIG GET reports the actual limits.
 ///
 /// Each is listed under its current and its former Redis name.
 const COMPACT_ENCODING_SETTINGS: [(&str, usize); 14] = [
@@ -58,24 +59,9 @@ pub(crate) fn write_config_get_reply(
     reply: &mut Reply<'_>,
 ) {
     let patterns: Vec<Vec<u8>> = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase).collect();
-    let mut found = with_directives(context, listener_kind);
+    let mut found = directives::all(context, listener_kind);
     found.retain(|name, _| patterns.iter().any(|p| glob::matches(p, name.as_bytes())));
     write_settings(found.iter().map(|(name, it)| (name.as_str(), it.clone())).collect(), reply);
-}
-
-/// As [`all`], with the directives of `piccolo redis-server`. Where both have a name, the node's
-/// current value wins, except for the directives that describe Redis' files.
-fn with_directives(context: &Context, listener_kind: ListenerKind) -> BTreeMap<String, Vec<u8>> {
-    let own = all(context, listener_kind).into_iter();
-    let mut all: BTreeMap<_, _> = own.map(|(name, value)| (name.to_owned(), value)).collect();
-    if let Some(redis) = &context.settings.redis {
-        for (name, value) in redis.directives().iter() {
-            if matches!(name.as_str(), "dir" | "save" | "appendonly") || !all.contains_key(name) {
-                all.insert(name.clone(), text(value));
-            }
-        }
-    }
-    all
 }
 
 pub(super) fn write_settings(mut found: Vec<(&str, Vec<u8>)>, reply: &mut Reply<'_>) {
@@ -144,7 +130,7 @@ fn text(value: impl std::fmt::Display) -> Vec<u8> {
 }
 
 impl ServerCommandCall<'_> {
-    /// Applies CONFIG SET or RESETSTAT to all shards of this node, and refuses REWRITE. Returns
+    /// Applies CONFIG SET or RESETSTAT to all shards of this node, or runs REWRITE. Returns
     /// false if it must wait for earlier commands.
     pub(crate) fn run_config_subcommand(&mut self, args: &Args<'_>) -> bool {
         match args.get(1).to_ascii_lowercase().as_slice() {
@@ -157,12 +143,23 @@ impl ServerCommandCall<'_> {
                 let baseline = info::snapshot_resettable_stats(&self.env.context);
                 self.broadcast(&ShardRequest::SetBaseline(baseline), AnswerMergeFormat::Ok)
             }
-            _ if is_redis_server(&self.env.context) => self.refuse(REWRITE_UNSUPPORTED_ERROR),
-            _ => self.refuse(&format!(
-                "{REWRITE_UNSUPPORTED_ERROR}, or store a setting for the cluster with `piccolo \
-                 config set`"
-            )),
+            _ if is_redis_server(&self.env.context) => self.config_rewrite(),
+            _ => self.refuse(REWRITE_UNSUPPORTED_ERROR),
         }
+    }
+
+    fn config_rewrite(&mut self) -> bool {
+        let Some(running) = directives::running_config(&self.env.context) else {
+            return self.refuse("ERR The server is running without a config file");
+        };
+        let is_begun = self.change_users(|users, origin| {
+            users.rewrite_config(origin, running);
+            Ok(())
+        });
+        if is_begun {
+            self.audit("config-rewrite", b"");
+        }
+        is_begun
     }
 
     fn config_set(&mut self, args: &Args<'_>) -> bool {
@@ -180,9 +177,12 @@ impl ServerCommandCall<'_> {
                 let is_secret = secrets::is_setting(args.get(at));
                 let value = if is_secret { b"(redacted)" } else { args.get(at + 1) };
                 self.audit("config-set", &[args.get(at), value].join(&b' '));
-                if let Some(redis) = &self.env.context.settings.redis {
-                    let directive = parse_directive(&self.env.context, args.get(at), value);
-                    redis.directives().extend(directive.and_then(Result::ok));
+                // The loader restores what it changes.
+                if !self.session().is_some_and(|it| it.login.is_loader)
+                    && let Some(warning) =
+                        directives::record(&self.env.context, args.get(at), args.get(at + 1))
+                {
+                    self.env.context.warn(warning);
                 }
             }
         }
@@ -218,15 +218,6 @@ impl ServerCommandCall<'_> {
     }
 }
 
-/// `None` unless `name` is a directive of `piccolo redis-server` that CONFIG SET only records.
-fn parse_directive(
-    Context { settings, .. }: &Context,
-    name: &[u8],
-    value: &[u8],
-) -> Option<Result<(String, String), &'static str>> {
-    settings.redis.as_ref().and_then(|_| parse_persistence(name, value, settings.disk.is_some()))
-}
-
 /// Such a node has no admin port by default, and discards its stored settings at each start.
 pub(super) fn is_redis_server(context: &Context) -> bool {
     context.settings.redis.as_ref().is_some_and(|it| it.is_redis_server)
@@ -260,34 +251,36 @@ fn settings(
         return Err("ERR syntax error".into());
     }
     let (mut stored, mut settings) = (Vec::new(), Vec::new());
-    let mut seen: Vec<Vec<u8>> = Vec::new();
+    let mut seen = BTreeSet::new();
     let current = storable::of_shard(context);
     for index in (2..args.len()).step_by(2) {
-        let (name, value) = (args.get(index).to_ascii_lowercase(), args.get(index + 1));
+        let (name, value) = directives::canonical(context, args.get(index), args.get(index + 1));
         let given = String::from_utf8_lossy(args.get(index)).into_owned();
         let failed = |why: &str| {
             let related = format!("possibly related to argument '{given}'");
             format!("ERR CONFIG SET failed ({related}) - {why}")
         };
-        if seen.contains(&name) {
+        if !seen.insert(given.to_lowercase()) {
             return Err(failed("duplicate parameter"));
         }
-        if name == b"requirepass" {
+        if name == "requirepass" {
             check_password(context, value, args.len() == 4).map_err(failed)?;
         }
-        if name == b"notify-keyspace-events" && !context.members.supports(MESSAGING) {
+        if name == "notify-keyspace-events" && !context.members.supports(MESSAGING) {
             return Err(MEMBER_TOO_OLD_ERROR.to_owned());
         }
-        if let Some(directive) = parse_directive(context, &name, value) {
-            directive.map_err(failed)?;
-            seen.push(name);
+        if let Some(directive) = directives::find(context, &name) {
+            match directives::parse(context, directive, value) {
+                Ok(setting) => settings.extend(setting),
+                Err(_) if check_fixed(context, listener_kind, &name, value) == Some(Ok(())) => {}
+                Err(why) => return Err(failed(&why)),
+            }
             continue;
         }
-        let storable = config_row(&given).and_then(Row::stored_name);
-        let completed =
-            storable::completed_value(&given, &String::from_utf8_lossy(value), &current);
+        let storable = config_row(&name).and_then(Row::stored_name);
+        let completed = storable::completed_value(&name, &String::from_utf8_lossy(value), &current);
         let value = completed.as_ref().map_or(value, String::as_bytes);
-        match parse_setting(&name, value) {
+        match parse_setting(name.as_bytes(), value) {
             Some(Ok(Setting::ClientsMax(count))) if count > context.clients_possible() => {
                 return Err(failed(&format!(
                     "The operating system is not able to handle the specified number of clients, \
@@ -297,17 +290,16 @@ fn settings(
             }
             _ if storable.is_some_and(|name| is_stored(context, args, name)) => {
                 let value = String::from_utf8_lossy(value);
-                let assignment = context.users.shared.settings.assignment(&given, Some(&value));
+                let assignment = context.users.shared.settings.assignment(&name, Some(&value));
                 stored.push(assignment.map_err(|why| failed(&why))?);
             }
             Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),
             None => {
                 let what = "Unknown option or number of arguments for CONFIG SET";
-                let checked = check_fixed(context, listener_kind, &given.to_lowercase(), value);
+                let checked = check_fixed(context, listener_kind, &name, value);
                 checked.ok_or_else(|| format!("ERR {what} - '{given}'"))?.map_err(failed)?;
             }
         }
-        seen.push(name);
     }
     Ok((stored, settings))
 }
@@ -335,11 +327,15 @@ fn check_fixed(
         let is_number = number::parse_i64(value).is_some() || parse_memory_size(value).is_some();
         return Some(if is_number { Ok(()) } else { Err(NOT_AN_INTEGER_ERROR) });
     }
-    Some(if with_directives(context, listener_kind).get(name)? == value {
-        Ok(())
-    } else if config_row(name).and_then(Row::stored_name).is_some() && !is_redis_server(context) {
-        Err("use `piccolo config set`")
-    } else {
-        Err("can't set immutable config")
-    })
+    let is_own = all(context, listener_kind).iter().any(|it| it.0 == name && it.1 == value);
+    Some(
+        if directives::all(context, listener_kind).get(name)? == value || name == "bind" && is_own {
+            Ok(())
+        } else if config_row(name).and_then(Row::stored_name).is_some() && !is_redis_server(context)
+        {
+            Err("use `piccolo config set`")
+        } else {
+            Err("can't set immutable config")
+        },
+    )
 }

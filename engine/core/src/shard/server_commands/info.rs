@@ -262,6 +262,9 @@ fn write_server_section(&InfoInput { context, session, .. }: &InfoInput<'_>, tex
     if let Some(count) = context.locator.database_count() {
         field(text, "piccolo_databases", usize::from(count.get()).min(Database::COUNT));
     }
+    if let Some(path) = context.settings.redis.as_ref().and_then(|it| it.config_file.as_ref()) {
+        field(text, "config_file", path.display());
+    }
     field(text, "os", system);
     field(text, "arch_bits", usize::BITS);
     field(text, "process_id", process_gauges(context).pid.get());

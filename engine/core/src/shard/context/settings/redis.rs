@@ -1,16 +1,18 @@
 //! The settings of the Redis that a node replaces, as far as its commands report them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-const NO_PERSISTENCE_ERROR: &str =
-    "persistence cannot be turned on at run time: restart the server with this setting";
 
 /// The directives of `piccolo redis-server`. Clones share their values.
 #[derive(Clone, Debug)]
 pub struct RedisSettings {
     directives: Arc<Mutex<BTreeMap<String, String>>>,
+    /// The settings that CONFIG SET has changed.
+    changed_names: Arc<Mutex<BTreeSet<String>>>,
+    /// The file for CONFIG REWRITE.
+    #[doc(hidden)]
+    pub config_file: Option<PathBuf>,
     /// False once `piccolo serve` has taken over the data directory.
     pub(crate) is_redis_server: bool,
     dump: PathBuf,
@@ -27,6 +29,8 @@ impl RedisSettings {
         modified_unix_seconds: fn(&Path) -> Option<u64>,
     ) -> Self {
         Self {
+            changed_names: Arc::default(),
+            config_file: None,
             is_redis_server: directives.is_some(),
             directives: Arc::new(Mutex::new(directives.unwrap_or_default())),
             dump_unix_seconds: Arc::new(Mutex::new(modified_unix_seconds(&dump))),
@@ -52,26 +56,11 @@ impl RedisSettings {
         *self.dump_unix_seconds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn changed_names(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.changed_names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn directives(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
         self.directives.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Checks a CONFIG SET of `save` or `appendonly`; `None` for other names. A WAL keeps at least what
-/// any value of them asks for.
-pub(crate) fn parse_persistence(
-    name: &[u8],
-    value: &[u8],
-    has_disk: bool,
-) -> Option<Result<(String, String), &'static str>> {
-    let [name, value] = [name, value].map(|it| String::from_utf8_lossy(it).to_lowercase());
-    let words: Vec<&str> = value.split_whitespace().collect();
-    let is_on = match (name.as_str(), value.as_str()) {
-        ("appendonly", "yes" | "no") => value == "yes",
-        ("appendonly", _) => return Some(Err("argument must be 'yes' or 'no'")),
-        ("save", _) if RedisSettings::are_save_points(&words) => !words.is_empty(),
-        ("save", _) => return Some(Err("Invalid save parameters")),
-        _ => return None,
-    };
-    Some(if is_on && !has_disk { Err(NO_PERSISTENCE_ERROR) } else { Ok((name, value)) })
 }

@@ -96,6 +96,8 @@ macro_rules! shard_settings {
         #[derive(Clone, PartialEq, Eq, Debug)]
         pub(crate) enum Setting {
             $($($Variant($Type),)?)*
+            /// `proto-max-bulk-len`, which only a node without peers may change.
+            ValueBytesMax(usize),
             /// The password that clients must give, if any. It need not be text.
             Password(Option<Vec<u8>>),
             /// `notify-keyspace-events`, which applies to the whole cluster.
@@ -119,6 +121,7 @@ macro_rules! shard_settings {
             pub(crate) fn entry(&self) -> Option<(&'static str, &dyn Display)> {
                 match self {
                     $($(Self::$Variant(value) => Some(($name, value)),)?)*
+                    Self::ValueBytesMax(bytes) => Some(("value-bytes-max", bytes)),
                     Self::EventClasses(classes) => Some((EVENTS, classes)),
                     Self::Password(_) => None,
                 }
