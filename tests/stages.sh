@@ -240,6 +240,7 @@ stage_local_reads() {
 stage guide 4 nodes "tests/system/guide: the examples of the guide (root)"
 stage_guide() {
   need_root
+  need "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
   pytest tests/system/guide
 }
 
