@@ -24,6 +24,7 @@ mod reactor;
 mod redis_directory;
 mod shard_factory;
 mod shards;
+mod shared_writer;
 mod signals;
 pub mod sleep_flag;
 mod thread_waker;

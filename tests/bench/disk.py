@@ -1,7 +1,9 @@
 """The cost of the WAL, compared with a node without a data directory and redis-server with AOF.
 
 cost    CPU of all threads per SET with everysec, for a million 100-byte values. WAL rewrites
-        happen as usual and are included.
+        happen as usual and are included. `piccolo serve` is compared with a node without a disk.
+        `piccolo redis-server --appendonly yes` is compared with redis-server, since both write
+        before they reply.
 images  The same at pipeline 16 in short rounds, split into rounds during and outside a WAL
         rewrite, which writes checkpoints.
 load    Seconds for two shards to load --keys entries of 116 bytes at startup, compared with
@@ -30,12 +32,13 @@ from tests.harness import goals
 from tests.harness.nodes import cluster, redis_server
 from tests.harness.project import LOADGEN, PICCOLO
 from tests.harness.resp import Refused
+from tests.harness.standalone import standalone
 from tests.harness.usage import cpu_s, resident_peak
 from tests.harness.waiting import until
 
 # By pipeline depth: the share of --calls in one measurement, and the maximum CPU ratio to a node
 # without a disk and to redis-server.
-COST_GOALS = {1: (0.03, 1.05, 0.85), 16: (1, 1.6, 0.50)}
+COST_GOALS = {1: (0.03, 1.05, 1.1), 16: (1, 1.6, 0.7)}
 STILL_SECONDS = 3
 
 
@@ -87,8 +90,10 @@ def await_rewritten(server):
 
 
 def cost(args, stack, folder):
-    redis = redis_with_aof(stack)
-    servers = [node(args, stack, 1, folder), node(args, stack, 1), redis]
+    appending = standalone("--appendonly", "yes", "--piccolo-pin", "off", program=args.piccolo)
+    names = ("serve", "no disk", "piccolo", "redis")
+    servers = [node(args, stack, 1, folder), node(args, stack, 1)]
+    servers += [stack.enter_context(appending), redis_with_aof(stack)]
     for server in servers:
         load_keys(server, args.set_keys)
         await_rewritten(server)
@@ -98,12 +103,12 @@ def cost(args, stack, folder):
             for _ in range(args.rounds)
         ]
         for one in rounds:
-            for name, micros in zip(("piccolo", "no disk", "redis"), one, strict=True):
+            for name, micros in zip(names, one, strict=True):
                 samples.record(f"SET, pipeline {pipeline}", name, cpu_us=micros)
         medians = ", ".join(f"{statistics.median(one):.2f}" for one in zip(*rounds, strict=True))
-        print(f"pipeline {pipeline}, us with a disk, without, of redis-server: {medians}")
+        print(f"pipeline {pipeline}, us of {', '.join(names)}: {medians}")
         for place, other in enumerate(["no disk", "redis-server"]):
-            ratio = statistics.median(one[0] / one[place + 1] for one in rounds)
+            ratio = statistics.median(one[2 * place] / one[2 * place + 1] for one in rounds)
             goals.at_most(f"pipeline {pipeline} over {other}", ratio, allowed[place])
 
 

@@ -84,7 +84,7 @@ use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 use piccolo_store::records::NotARecord;
-use piccolo_wal::message::{Block, DiskStatus, ReplayBatch};
+use piccolo_wal::message::{Block, DiskFault, DiskStatus, ReplayBatch};
 use piccolo_wal::replay::Replay;
 use piccolo_wal::wal_buffer::WalBuffer;
 use piccolo_wal::{DiskSettings, StoredVotes};
@@ -218,6 +218,10 @@ impl Shard {
 
     /// Makes the commands about settings and files answer for the Redis that this node replaces.
     pub fn set_redis_settings(&mut self, settings: RedisSettings) {
+        let values = ["appendfsync", "appendonly"].into_iter().filter_map(|name| {
+            Setting::parse_append(name.as_bytes(), settings.directives().get(name)?.as_bytes())
+        });
+        self.apply_settings(&StartupSettings(values.collect()));
         self.env.context.settings.redis = Some(settings);
     }
 
@@ -554,6 +558,47 @@ impl Shard {
             self.slots.seal_wal_for_shutdown(&mut self.env);
         }
         self.slots.feed.disk.as_mut()?.wal.take_block()
+    }
+
+    /// With `appendonly yes`: the block that the kernel must have before this turn's output and
+    /// its messages to siblings are sent.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_awaited_block_seq(&mut self) -> Option<u64> {
+        self.slots.feed.disk.as_mut()?.wal.take_awaited_block_seq()
+    }
+
+    /// Refuses writes, because that block could not be written. Each shard of the node must then
+    /// [close its waiting clients](Self::close_clients_awaiting_replies).
+    #[doc(hidden)]
+    pub fn on_write_through_failed(&mut self, fault: DiskFault) {
+        if let Some(disk) = &mut self.slots.feed.disk {
+            disk.wal.on_write_through_failed(fault);
+        }
+    }
+
+    /// Whether a disk fault makes the shard refuse all writes, including deletions.
+    #[doc(hidden)]
+    pub fn has_failed_disk(&self) -> bool {
+        let fault = self.slots.feed.disk.as_ref().and_then(|disk| disk.wal.fault());
+        fault.is_some_and(|it| it != DiskFault::Full)
+    }
+
+    /// Closes every client whose next replies may acknowledge a change that is not in the WAL.
+    #[doc(hidden)]
+    #[cold]
+    pub fn close_clients_awaiting_replies(&mut self) {
+        let waiting = self.clients.connections.iter().filter(|it| it.awaits_replies());
+        let clients: Vec<_> = waiting.map(|it| it.id).collect();
+        if let count @ 1.. = clients.len() {
+            self.env.context.warn(format!(
+                "closed the clients that were waiting for replies ({count}): their writes may not \
+                 be in the WAL"
+            ));
+        }
+        for client in clients {
+            self.clients.disconnect(&mut self.env, client);
+        }
     }
 }
 

@@ -37,6 +37,11 @@ impl BlockQueue {
         }
     }
 
+    /// For a shard that drains the queue itself. Its blocks must not overtake earlier ones.
+    pub(super) fn push_without_waking(&self, block: Block) {
+        self.blocks.push(block);
+    }
+
     /// Passes all queued blocks to `take`. Returns how many were deferrable.
     pub(super) fn drain(&self, mut take: impl FnMut(Block)) -> usize {
         let mut deferrable = 0;

@@ -22,6 +22,7 @@ use super::clock::Clock;
 use super::data_directory::DataDirectory;
 use super::error::{NodeError, ServeError};
 use super::fs_directory::FsDirectory;
+use super::shared_writer::{FsWriter, SharedWriter};
 use super::thread_waker::ThreadWaker;
 use super::wal_fsync::{CACHED_CHUNK_BYTES, drop_cached_chunks};
 use super::wal_queue::{BlockQueue, PollPolicy};
@@ -33,6 +34,9 @@ const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
 const READ_AHEAD_BATCHES_MAX: usize = 16;
 /// Replay reads no further while the shards have this much to replay, as with a large value.
 const READ_AHEAD_BYTES_LIMIT: usize = 4 << 20;
+
+/// How long a shard's replies wait for the WAL thread, which may be in a blocking fsync.
+const WRITE_THROUGH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reactor's handle to the WAL thread.
 #[derive(Debug)]
@@ -55,6 +59,9 @@ struct WalWorker {
     /// One channel per shard; none if the node keeps no keys on disk.
     channels: Vec<Arc<WalChannel>>,
     blocks_to_write: BlockQueue,
+    writer: SharedWriter,
+    /// How often a shard could not write changes that it had already answered.
+    write_through_failures: AtomicU64,
     /// The [size](pending_bytes) of the batches that are queued or being replayed.
     replay_bytes_pending: AtomicUsize,
     shard_counters: Arc<[SharedCounters]>,
@@ -94,6 +101,8 @@ impl WalThread {
         let worker = Arc::new(WalWorker {
             channels,
             blocks_to_write: BlockQueue::new(directory.settings.sync),
+            writer: SharedWriter::default(),
+            write_through_failures: 0.into(),
             replay_bytes_pending: 0.into(),
             shard_counters,
             clock,
@@ -119,6 +128,9 @@ impl WalThread {
             channel,
             worker: self.worker.clone(),
             wal_thread: self.thread.thread().clone(),
+            shard_index: shard.into(),
+            is_write_through_failing: false,
+            handled_failures: 0,
         })
     }
 
@@ -203,6 +215,10 @@ pub(super) struct ShardWalChannelEnd {
     worker: Arc<WalWorker>,
     /// A handle to unpark the WAL thread.
     wal_thread: Thread,
+    shard_index: usize,
+    is_write_through_failing: bool,
+    /// The `write_through_failures` for which this shard has closed its clients.
+    handled_failures: u64,
 }
 
 impl ShardWalChannelEnd {
@@ -233,9 +249,42 @@ impl ShardWalChannelEnd {
     }
 
     /// Sends the blocks that are due to the WAL thread; all blocks, in the shard's `last` turn.
-    pub(super) fn send_blocks(&self, shard: &mut Shard, last: bool) {
+    /// Call it before any reply leaves the shard.
+    pub(super) fn send_blocks(&mut self, shard: &mut Shard, last: bool) {
+        if let Some(block_seq) = shard.take_awaited_block_seq() {
+            self.write_through(shard, block_seq);
+        }
+        // A sibling counts its failure before it sends its answers.
+        let failures = self.worker.write_through_failures.load(SeqCst);
+        if std::mem::replace(&mut self.handled_failures, failures) != failures {
+            shard.close_clients_awaiting_replies();
+        }
         while let Some(block) = shard.take_block(last) {
             self.worker.blocks_to_write.push(block, &self.wal_thread);
+        }
+    }
+
+    /// Returns once the kernel has the shard's blocks up to `block_seq`, or a failure is counted.
+    fn write_through(&mut self, shard: &mut Shard, block_seq: u64) {
+        if self.is_write_through_failing && shard.has_failed_disk() {
+            // No client has made these changes: keys expire even while writes are refused.
+            return;
+        }
+        let WalWorker { blocks_to_write, writer, clock, .. } = &*self.worker;
+        while let Some(block) = shard.take_block(false) {
+            blocks_to_write.push_without_waking(block);
+        }
+        let (block, timeout) = ((self.shard_index, block_seq), (*clock, WRITE_THROUGH_TIMEOUT));
+        let result = writer.write_until(block, timeout, |writer, now| {
+            blocks_to_write.drain(|block| writer.push(block));
+            if writer.write_through(now) {
+                self.wal_thread.unpark();
+            }
+        });
+        self.is_write_through_failing = result.is_err();
+        if let Err(fault) = result {
+            shard.on_write_through_failed(fault);
+            self.worker.write_through_failures.fetch_add(1, SeqCst);
         }
     }
 }
@@ -259,7 +308,7 @@ impl WalWorker {
         if let Some(waker) = self.reactor_waker.get() {
             waker.wake();
         }
-        self.run_write_loop(writer)
+        self.run_write_loop(Box::new(writer))
     }
 
     /// Sends each shard the items of its slots, and waits for all shards.
@@ -346,7 +395,7 @@ impl WalWorker {
 
     /// Writes the shards' blocks and the rosters, and sends each shard its disk status, until told
     /// to stop. Write errors are logged and retried; only a failure of the final flush is returned.
-    fn run_write_loop(&self, mut writer: Writer<FsDirectory>) -> Result<(), DiskError> {
+    fn run_write_loop(&self, mut writer: FsWriter) -> Result<(), DiskError> {
         let (mut poll_policy, mut error_limiter) = (PollPolicy::default(), LogLimiter::default());
         loop {
             let (should_stop, now, previous_fault) =
@@ -374,7 +423,8 @@ impl WalWorker {
             }
             self.publish_gauges_and_log_faults(&writer, previous_fault);
             let polls = poll_policy.should_poll(deferrable_blocks, now.moment);
-            self.blocks_to_write.wait(writer.deadline().since(self.clock.now().moment), polls);
+            let timeout = writer.deadline().since(self.clock.now().moment);
+            writer = self.writer.lend(writer, || self.blocks_to_write.wait(timeout, polls));
         }
     }
 

@@ -114,7 +114,7 @@ impl Worker {
             self.connections.close_overdue_handshakes(self.shard.lock(), now.moment);
             self.refresh_clock();
             self.shard.turn();
-            if let Some(wal) = &self.queues.wal {
+            if let Some(wal) = &mut self.queues.wal {
                 wal.send_blocks(self.shard.lock(), self.exit_at.is_some());
             }
             self.run_shard_actions();

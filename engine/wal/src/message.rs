@@ -35,12 +35,16 @@ pub struct Block {
     pub(super) is_urgent: bool,
     /// The format that the directory must have before the block is written; 0 for any.
     pub(super) format_min: u16,
+    /// The shard's fsync policy, once it has been changed at run time.
+    pub(super) policy: Option<SyncPolicy>,
 }
 
 impl Block {
     /// Whether the block may wait a few milliseconds, to be written with those of other shards.
     pub fn is_deferrable(&self, policy: SyncPolicy) -> bool {
-        policy != SyncPolicy::Always && !self.is_urgent && self.bytes.len() < BLOCK_BYTES_TARGET
+        self.policy.unwrap_or(policy) != SyncPolicy::Always
+            && !self.is_urgent
+            && self.bytes.len() < BLOCK_BYTES_TARGET
     }
 
     /// An empty block with capacity for this many bytes of items.
@@ -60,6 +64,7 @@ impl Block {
             requires_fsyncs: None,
             is_urgent: false,
             format_min: 0,
+            policy: None,
         }
     }
 }

@@ -7,6 +7,7 @@ mod diffs;
 mod incremental;
 mod learners;
 mod votes;
+mod write_through;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -50,6 +51,12 @@ const FOLLOWER_SLACK_DIVISOR: usize = 8;
 pub struct WalBuffer {
     /// When blocks are fsynced.
     pub policy: SyncPolicy,
+    /// The last block with changes that were answered under an earlier policy.
+    earlier_policy_block_seq: u64,
+    /// See [`Self::set_write_through`].
+    is_write_through: bool,
+    /// The last block with a change, until [`Self::take_awaited_block_seq`]; 0 for none.
+    changed_block_seq: u64,
     /// Orders the keys of a checkpoint.
     pub hasher: KeyHasher,
     open_block: Block,
@@ -107,6 +114,9 @@ impl WalBuffer {
     ) -> Self {
         Self {
             policy,
+            earlier_policy_block_seq: 0,
+            is_write_through: false,
+            changed_block_seq: 0,
             hasher,
             open_block: Block::new(shard, 1, 0),
             seal_deadline: None,
@@ -176,6 +186,9 @@ impl WalBuffer {
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.on_wal_growth(bytes);
         }
+        if bytes > 0 {
+            self.changed_block_seq = self.open_block.block_seq;
+        }
         if self.policy == SyncPolicy::Always && !self.is_unlogged(slot) {
             self.unsynced_changes.push(self.open_block.block_seq, slot, version);
         }
@@ -232,6 +245,21 @@ impl WalBuffer {
         unlogged.chain(self.unsynced_changes.slots())
     }
 
+    /// Changes the fsync policy, here and in the writer. Earlier changes are fsynced at once.
+    #[doc(hidden)]
+    pub fn set_policy(&mut self, policy: SyncPolicy) {
+        if std::mem::replace(&mut self.policy, policy) != policy {
+            self.open_block.policy = Some(policy);
+            self.earlier_policy_block_seq = self.force_sync();
+        }
+    }
+
+    /// Whether the policy is `always`, and the changes from before that policy are durable too.
+    #[doc(hidden)]
+    pub fn are_answered_changes_durable(&self) -> bool {
+        self.policy == SyncPolicy::Always && self.has_synced(self.earlier_policy_block_seq)
+    }
+
     /// Requests an immediate fsync of everything appended so far. Returns the block sequence number
     /// to wait for.
     pub fn request_sync(&mut self) -> u64 {
@@ -268,6 +296,7 @@ impl WalBuffer {
         if self.has_items() {
             let seal_deadline = *self.seal_deadline.get_or_insert(now.moment + BATCH_DELAY);
             if self.policy == SyncPolicy::Always
+                || self.is_write_through
                 || self.open_block.is_urgent
                 || seal_deadline <= now.moment
                 || self.open_block.bytes.len() >= BLOCK_BYTES_TARGET
@@ -340,10 +369,10 @@ impl WalBuffer {
 
     /// Queues the open block for the writer, counts it as unsynced, and opens the next one.
     fn seal(&mut self) {
-        let Block { shard, block_seq, .. } = self.open_block;
+        let Block { shard, block_seq, policy, .. } = self.open_block;
         let bytes = self.open_block.bytes.len();
         let next = Block::new(shard, block_seq + 1, bytes.min(BLOCK_BYTES_TARGET) / 8 * 9);
-        let block = std::mem::replace(&mut self.open_block, next);
+        let block = std::mem::replace(&mut self.open_block, Block { policy, ..next });
         let (item_bytes, wall_time) = (bytes - BLOCK_HEADER_BYTES, self.now.wall);
         self.unsynced.push(block_seq, bytes, self.now);
         let is_urgent = block.is_urgent || self.is_over_unsynced_limit();

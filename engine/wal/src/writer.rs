@@ -44,7 +44,9 @@ pub struct Writer<D> {
     queued_roster: Option<(u64, Roster)>,
     /// The number of the last durable roster.
     roster_written: u64,
+    /// The strictest policy of any shard. They differ while the policy is being changed.
     policy: SyncPolicy,
+    policy_by_shard: Vec<SyncPolicy>,
     /// The target size of a segment: once the open one has reached it, the next is started.
     segment_bytes: u64,
     /// Size of the largest block so far: as much may arrive again before writes can be refused.
@@ -60,6 +62,12 @@ pub struct Writer<D> {
     next_sync_at: Moment,
     /// When an empty block is due, which records that the previous block was durable.
     next_sync_marker_at: Moment,
+    /// An fsync of the open segment has failed, so a later one proves nothing.
+    has_fsync_failed: bool,
+    /// Replies may rely on blocks that are written, but not durable.
+    keeps_written_blocks: bool,
+    /// For each shard: the sequence number of its last written block.
+    written_block_seq_by_shard: Vec<u64>,
     /// For each shard: the sequence number of its last durable block.
     durable_block_seq_by_shard: Vec<u64>,
     /// The shards whose status has changed since [`Self::next_changed_status`] returned it.
@@ -146,12 +154,16 @@ impl<D: Directory> Writer<D> {
             largest_block_bytes: 0,
             data_bytes_peak: 0,
             policy,
+            policy_by_shard: vec![policy; shards.into()],
             segment_bytes,
             unsynced_blocks: VecDeque::new(),
             written_block_count: 0,
             syncing_block_count: None,
             next_sync_at: Moment(0),
             next_sync_marker_at: Moment::NEVER,
+            has_fsync_failed: false,
+            keeps_written_blocks: false,
+            written_block_seq_by_shard: vec![0; shards.into()],
             durable_block_seq_by_shard: vec![0; shards.into()],
             changed_shards: (0..shards.into()).filter(|_| rewrite.is_some()).collect(),
             rewrite,
@@ -190,6 +202,9 @@ impl<D: Directory> Writer<D> {
         if block.is_urgent {
             self.next_sync_at = Moment(0);
         }
+        if let Some(policy) = block.policy {
+            self.set_policy(block.shard.into(), policy);
+        }
         self.has_incomplete_replicas |= block.has_incomplete_replicas;
         if let Some(is_required) = block.requires_fsyncs {
             self.fsyncs_required_since[usize::from(block.shard)] =
@@ -202,6 +217,57 @@ impl<D: Directory> Writer<D> {
         }
         self.largest_block_bytes = self.largest_block_bytes.max(block.item_bytes as u64);
         self.unsynced_blocks.push_back(block);
+    }
+
+    fn set_policy(&mut self, shard: usize, policy: SyncPolicy) {
+        if std::mem::replace(&mut self.policy_by_shard[shard], policy) == policy {
+            return;
+        }
+        // The `node` file must not go on saying that a crash forgets nothing.
+        self.has_recorded_required_fsyncs |=
+            self.policy == SyncPolicy::Always && self.stores_votes();
+        self.policy = [SyncPolicy::Always, SyncPolicy::EverySecond]
+            .into_iter()
+            .find(|it| self.policy_by_shard.contains(it))
+            .unwrap_or(SyncPolicy::Never);
+    }
+
+    /// Appends the queued blocks, as far as that needs no fsync. Returns whether [`Self::work`] is
+    /// due before its deadline: for an fsync, or for the other blocks. It meets any error again.
+    #[doc(hidden)]
+    pub fn write_through(&mut self, now: Moment) -> bool {
+        self.next_sync_marker_at = now + SYNC_INTERVAL_EVERYSEC;
+        let mut queued = self.unsynced_blocks.range(self.written_block_count..);
+        if !queued.all(|block| self.chain.has_format_for(block)) {
+            return true;
+        }
+        while self.written_block_count < self.unsynced_blocks.len() {
+            let has_room =
+                self.chain.open_segment_bytes().is_some_and(|bytes| bytes < self.segment_bytes);
+            if !has_room || self.write_next_blocks().is_err() {
+                return true;
+            }
+        }
+        self.policy == SyncPolicy::Always
+            || !self.is_syncing() && (self.is_sync_early() || self.next_sync_at <= now)
+    }
+
+    /// From now on, the written blocks are fsynced before a segment is abandoned, if possible.
+    #[doc(hidden)]
+    pub fn keep_written_blocks(&mut self) {
+        self.keeps_written_blocks = true;
+    }
+
+    /// For each shard: the sequence number of the last block that the kernel has.
+    #[doc(hidden)]
+    pub fn written_block_seqs(&self) -> &[u64] {
+        &self.written_block_seq_by_shard
+    }
+
+    /// Why no block is written until a retry succeeds, if that is so.
+    #[doc(hidden)]
+    pub fn failure(&self) -> Option<DiskFault> {
+        self.failure
     }
 
     /// The status to send to a shard.
@@ -323,13 +389,11 @@ impl<D: Directory> Writer<D> {
         }
         self.write_queued_blocks()?;
         self.preallocate_for_awaited_fsync()?;
-        let is_sync_early =
-            self.chain.unsynced_bytes() >= self.segment_bytes / EARLY_SYNC_BYTES_DIVISOR;
         if self.policy == SyncPolicy::Always || self.retry_at.is_some() {
             self.sync()?;
         } else if self.written_block_count > 0
             && self.syncing_block_count.is_none()
-            && (is_sync_early || self.next_sync_at <= now.moment)
+            && (self.is_sync_early() || self.next_sync_at <= now.moment)
         {
             self.chain.begin_sync()?;
             self.syncing_block_count = Some(self.written_block_count);
@@ -359,6 +423,10 @@ impl<D: Directory> Writer<D> {
             }
         }
         Ok(())
+    }
+
+    fn is_sync_early(&self) -> bool {
+        self.chain.unsynced_bytes() >= self.segment_bytes / EARLY_SYNC_BYTES_DIVISOR
     }
 
     /// Records whether a crash can forget acknowledged changes. It runs before blocks are written,
@@ -433,10 +501,19 @@ impl<D: Directory> Writer<D> {
                 self.sync()?;
                 self.chain.begin_segment()?;
             }
-            let blocks =
-                self.written_block_count..self.written_block_count + self.blocks_in_next_write();
-            self.chain.append(self.unsynced_blocks.range_mut(blocks.clone()))?;
-            self.written_block_count = blocks.end;
+            self.write_next_blocks()?;
+        }
+        Ok(())
+    }
+
+    fn write_next_blocks(&mut self) -> io::Result<()> {
+        let blocks =
+            self.written_block_count..self.written_block_count + self.blocks_in_next_write();
+        self.chain.append(self.unsynced_blocks.range_mut(blocks.clone()))?;
+        self.written_block_count = blocks.end;
+        for block in self.unsynced_blocks.range(blocks) {
+            let written = &mut self.written_block_seq_by_shard[usize::from(block.shard)];
+            *written = block.block_seq.max(*written);
         }
         Ok(())
     }
@@ -471,7 +548,7 @@ impl<D: Directory> Writer<D> {
         // fsyncs.
         self.end_sync(true)?;
         if self.written_block_count > 0 {
-            self.chain.sync()?;
+            self.chain.sync().inspect_err(|_| self.has_fsync_failed = true)?;
             self.mark_synced(self.written_block_count);
         }
         Ok(())
@@ -484,7 +561,7 @@ impl<D: Directory> Writer<D> {
             && let Some(result) = self.chain.directory.end_sync(wait)
         {
             self.syncing_block_count = None;
-            result?;
+            result.inspect_err(|_| self.has_fsync_failed = true)?;
             self.mark_synced(count);
         }
         Ok(())
@@ -516,8 +593,13 @@ impl<D: Directory> Writer<D> {
     fn abandon_segment(&mut self) {
         // Whatever the result, blocks that are not known to be durable are written again.
         drop(self.end_sync(true));
+        if self.keeps_written_blocks && !self.has_fsync_failed {
+            // The segment is cut to its durable length, which must include the answered writes.
+            drop(self.sync());
+        }
         self.chain.abandon_segment();
-        self.written_block_count = 0;
+        (self.written_block_count, self.has_fsync_failed) = (0, false);
+        self.written_block_seq_by_shard.clone_from(&self.durable_block_seq_by_shard);
     }
 
     /// Refreshes the size statistics and the flags for a full disk and missing segments. Starts a

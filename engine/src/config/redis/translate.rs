@@ -236,7 +236,7 @@ impl<'a> Translator<'a> {
         if appends {
             self.set(fsync, "sync", if policy == "no" { "never" } else { &policy })?;
         } else if policy == "always" {
-            self.warn(fsync, "applies only if the server starts with `appendonly yes`");
+            self.warn(fsync, "applies only with `appendonly yes`");
         }
         if self.saves_at_shutdown()? || appends || !save_points.is_empty() {
             self.given.data_dir = Some(files.data_directory());

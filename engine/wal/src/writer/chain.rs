@@ -209,24 +209,25 @@ impl<D: Directory> SegmentChain<D> {
 
     /// Numbers and checksums blocks, and writes them to the open segment in one call, without an
     /// fsync. First raises the format in the `node` file, if a block needs that. After an error,
-    /// the segment must be abandoned.
+    /// the same blocks must be appended again, or the segment must be abandoned.
     pub(super) fn append<'a>(
         &mut self,
         blocks: impl Iterator<Item = &'a mut Block>,
     ) -> io::Result<()> {
         let open = self.open_segment.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let (mut bytes, mut format_min) = (Cow::<[u8]>::default(), 0);
+        let mut number = open.next_block_number;
         for block in blocks {
             let Block { item_bytes, shard, wall_time, .. } = *block;
             let header = BlockHeader {
                 item_bytes,
                 shard,
-                number: open.next_block_number,
+                number,
                 last_durable_block: self.last_durable_block,
                 wall_time,
             };
             header.pad_and_write_header(&mut block.bytes, open.checksum_seed);
-            open.next_block_number += 1;
+            number += 1;
             format_min = block.format_min.max(format_min);
             if bytes.is_empty() {
                 bytes = Cow::Borrowed(&block.bytes);
@@ -242,7 +243,13 @@ impl<D: Directory> SegmentChain<D> {
         }
         self.directory.write(&open.name, open.bytes, &bytes)?;
         open.bytes += bytes.len() as u64;
+        open.next_block_number = number;
         Ok(())
+    }
+
+    /// Whether the block can be appended without writing the `node` file.
+    pub(super) fn has_format_for(&self, block: &Block) -> bool {
+        block.format_min <= self.node_file.format
     }
 
     /// Writes this many zeros after the last block, unless earlier zeros are left. An fsync of

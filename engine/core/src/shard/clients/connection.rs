@@ -114,10 +114,16 @@ impl Connection {
     #[inline]
     pub(super) fn is_finished(&self) -> bool {
         (self.is_closing || self.eof_received && !self.is_in_ready_queue)
-            && self.outbox.unsent_bytes() == 0
-            && self.session.replies.is_empty()
+            && !self.awaits_replies()
             && !self.awaits_unpause()
-            && self.session.native.as_ref().is_none_or(|native| native.is_idle())
+    }
+
+    /// Whether a command has begun whose reply is not sent yet.
+    #[inline]
+    pub(crate) fn awaits_replies(&self) -> bool {
+        self.outbox.unsent_bytes() > 0
+            || !self.session.replies.is_empty()
+            || self.session.native.as_ref().is_some_and(|native| !native.is_idle())
     }
 
     /// Bytes of input beyond the usual limit, which were read because the client does not read.

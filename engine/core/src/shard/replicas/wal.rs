@@ -89,6 +89,13 @@ impl WalState {
         }
     }
 
+    /// Takes effect with the next command, even in this turn.
+    pub(crate) fn set_policy(&mut self, policy: SyncPolicy, is_write_through: bool) {
+        self.wal.set_policy(policy);
+        self.wal.set_write_through(is_write_through);
+        self.commands_must_check_disk |= policy == SyncPolicy::Always;
+    }
+
     /// Whether the changes of a slot count toward a commit before they are durable.
     #[inline]
     pub(super) fn mode_for(&self, slot: Slot) -> DiskMode {

@@ -13,7 +13,7 @@ use piccolo_resp::parse::Limits;
 use piccolo_store::Policy;
 use piccolo_store::bloom_defaults::{BloomDefaults, ErrorRate};
 use piccolo_store::keyspace::EventClasses;
-use piccolo_wal::DiskSettings;
+use piccolo_wal::{DiskSettings, SyncPolicy};
 
 use super::output_limits::OutputLimits;
 use super::redis::RedisSettings;
@@ -31,7 +31,7 @@ macro_rules! shard_settings {
         $(, shard $Variant:ident($Type:ty) $(in $field:ident)?)?;
     )*) => {
         /// All settings except those for memory, users and the slow log.
-        #[derive(Debug)]
+        #[derive(Clone, Debug)]
         pub(crate) struct Settings {
             $($($(pub(crate) $field: $Type,)?)?)*
             /// Size limits for commands.
@@ -43,6 +43,10 @@ macro_rules! shard_settings {
             pub(crate) acks: Acks,
             /// The data directory and fsync policy; `None` if the keys are only in memory.
             pub(crate) disk: Option<DiskSettings>,
+            /// `appendonly`: changes reach the kernel before their replies are sent.
+            pub(crate) is_append_only: bool,
+            /// `appendfsync`, which is the fsync policy while `appendonly` is on.
+            append_fsync: SyncPolicy,
             /// Set if the node was started as `redis-server`.
             pub(crate) redis: Option<RedisSettings>,
             /// Which keyspace notifications are published (`notify-keyspace-events`).
@@ -68,6 +72,8 @@ macro_rules! shard_settings {
                     listeners: ListenerSettings::default(),
                     acks,
                     disk: None,
+                    is_append_only: false,
+                    append_fsync: SyncPolicy::default(),
                     redis: None,
                     event_classes: EventClasses::default(),
                     sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
@@ -87,6 +93,8 @@ macro_rules! shard_settings {
             pub(crate) fn assign(&mut self, setting: &Setting) {
                 match setting {
                     $($($(Setting::$Variant(value) => self.$field.clone_from(value),)?)?)*
+                    Setting::AppendOnly(is_on) => self.set_append(*is_on, self.append_fsync),
+                    Setting::AppendFsync(policy) => self.set_append(self.is_append_only, *policy),
                     _ => debug_assert!(false, "the row of {setting:?} declares no field"),
                 }
             }
@@ -102,6 +110,8 @@ macro_rules! shard_settings {
             Password(Option<Vec<u8>>),
             /// `notify-keyspace-events`, which applies to the whole cluster.
             EventClasses(EventClasses),
+            AppendOnly(bool),
+            AppendFsync(SyncPolicy),
         }
 
         impl Setting {
@@ -117,13 +127,13 @@ macro_rules! shard_settings {
                 })
             }
 
-            /// The name of the row, and the value; `None` for a password.
+            /// The name of the row, and the value; `None` for a password, or without a row.
             pub(crate) fn entry(&self) -> Option<(&'static str, &dyn Display)> {
                 match self {
                     $($(Self::$Variant(value) => Some(($name, value)),)?)*
                     Self::ValueBytesMax(bytes) => Some(("value-bytes-max", bytes)),
                     Self::EventClasses(classes) => Some((EVENTS, classes)),
-                    Self::Password(_) => None,
+                    Self::Password(_) | Self::AppendOnly(_) | Self::AppendFsync(_) => None,
                 }
             }
         }
@@ -132,7 +142,28 @@ macro_rules! shard_settings {
 
 settings_table!(shard_settings);
 
+impl Setting {
+    /// Parses a valid `appendonly` or `appendfsync` of `piccolo redis-server`.
+    pub(crate) fn parse_append(name: &[u8], value: &[u8]) -> Option<Self> {
+        match name {
+            b"appendonly" => Some(Self::AppendOnly(value.eq_ignore_ascii_case(b"yes"))),
+            b"appendfsync" => str::from_utf8(value).ok()?.parse().ok().map(Self::AppendFsync),
+            _ => None,
+        }
+    }
+}
+
 impl Settings {
+    fn set_append(&mut self, is_on: bool, policy: SyncPolicy) {
+        (self.is_append_only, self.append_fsync) = (is_on, policy);
+        // `piccolo serve` keeps the policy of `--sync`, even in the directory of a Redis.
+        if let Some(disk) = &mut self.disk
+            && self.redis.as_ref().is_some_and(|it| it.is_redis_server)
+        {
+            disk.sync = if is_on { policy } else { SyncPolicy::default() };
+        }
+    }
+
     /// Whether the setting is on at this node. Other members may differ, or lack the feature.
     #[inline]
     pub(crate) fn has_local_reads(&self) -> bool {

@@ -77,7 +77,7 @@ pub(super) fn parse(
             Ok(bytes @ ..=VALUE_BYTES_MAX) => Ok(Some(Setting::ValueBytesMax(bytes))),
             _ => Err(format!("argument must be at most {VALUE_BYTES_MAX}: split larger values")),
         },
-        _ => Ok(None),
+        (name, _) => Ok(Setting::parse_append(name.as_bytes(), value.as_bytes())),
     }
 }
 
