@@ -72,8 +72,7 @@ pub struct Machine {
 pub struct Script<'a> {
     /// The flags from its shebang.
     pub header: Header,
-    /// The source, whose SHA-1 names the script in error replies; `None` for a function.
-    text: Option<&'a [u8]>,
+    name: Name<&'a [u8]>,
     function: RegistryRef,
     library_state: LibraryState,
     machine: &'a mut Machine,
@@ -128,7 +127,13 @@ impl Machine {
         let known = self.compiled.get(text).copied();
         let (function, header) = known.map_or_else(|| self.compile(text), Ok)?;
         let library_state = LibraryState::default();
-        Ok(Script { header, text: Some(text), function, library_state, machine: self })
+        Ok(Script {
+            header,
+            name: Name { is_function: false, text },
+            function,
+            library_state,
+            machine: self,
+        })
     }
 
     /// As [`Self::load`], for a script or a function. `has_timed_out` limits a library's top level.
@@ -145,7 +150,8 @@ impl Machine {
             Code::Script(text) => self.load(text),
             Code::Function(code) => {
                 let (function, header, library_state) = self.load_function(code, has_timed_out)?;
-                Ok(Script { header, text: None, function, library_state, machine: self })
+                let name = Name { is_function: true, text: code.name };
+                Ok(Script { header, name, function, library_state, machine: self })
             }
         }
     }
@@ -219,17 +225,17 @@ impl Script<'_> {
         out: &mut Vec<u8>,
     ) -> bool {
         let resp3 = input.resp3;
-        if self.machine.push_call(self.function, self.text.is_none(), input).is_err() {
+        if self.machine.push_call(self.function, self.name.is_function, input).is_err() {
             write_line(b'-', self.machine.state.memory_limit().error().as_bytes(), out);
             return true;
         }
         let Machine { state, random_state, .. } = self.machine;
         let mut run =
-            ScriptRun::new(host, random_state, chunk_name(self.text), state.memory_limit());
+            ScriptRun::new(host, random_state, self.name.of_chunk(), state.memory_limit());
         run.has_library_tables = self.library_state.has_tables;
         let error = (!state.call(Some(&mut run))).then_some(RESULT_STACK_INDEX);
         let refusal = self.library_state.end_call(state.stack(), error);
-        let is_aborted = write_outcome(state, run, error, refusal, (self.text, resp3), out);
+        let is_aborted = write_outcome(state, run, error, refusal, (self.name, resp3), out);
         self.machine.clean_up_after_run();
         is_aborted
     }
@@ -278,12 +284,29 @@ impl Machine {
     }
 }
 
-/// What errors call the script `text`, or a function.
-fn chunk_name(text: Option<&[u8]>) -> &'static str {
-    text.map_or(FUNCTION_CHUNK_NAME, |_| "user_script")
+/// What error replies call a script or a function.
+#[derive(Clone, Copy, Debug)]
+struct Name<Text> {
+    is_function: bool,
+    /// The name of a function, or the source of a script, whose SHA-1 is shown.
+    text: Text,
 }
 
-/// Appends the result of the script `text` or of a function, or an error with its line. `error` is
+impl Name<&[u8]> {
+    fn of_chunk(self) -> &'static str {
+        if self.is_function { FUNCTION_CHUNK_NAME } else { "user_script" }
+    }
+
+    fn shown(self) -> String {
+        if self.is_function {
+            self.text.escape_ascii().to_string()
+        } else {
+            crate::sha1_hex(self.text)
+        }
+    }
+}
+
+/// Appends the result of a script or of a function, or an error with its line. `error` is
 /// the stack index of the value that it has raised, and `refusal` a reason to abort it although it
 /// has ended. Returns whether it was aborted.
 #[inline]
@@ -292,7 +315,7 @@ fn write_outcome(
     mut run: ScriptRun<'_>,
     error: Option<usize>,
     refusal: Option<&str>,
-    (text, resp3): (Option<&[u8]>, bool),
+    (name, resp3): (Name<&[u8]>, bool),
     out: &mut Vec<u8>,
 ) -> bool {
     if state.is_out_of_memory() {
@@ -312,9 +335,9 @@ fn write_outcome(
         let index = error.unwrap_or(RESULT_STACK_INDEX);
         let mut error =
             run.abort_reason.map_or_else(|| error_text(stack, index), String::into_bytes);
-        let name = text.map(|text| crate::sha1_hex(text) + ", ").unwrap_or_default();
+        let name = name.shown();
         let line = run.error_line.unwrap_or(1);
-        error.extend(format!(" script: {name}on @{}:{line}.", run.chunk_name).bytes());
+        error.extend(format!(" script: {name}, on @{}:{line}.", run.chunk_name).bytes());
         out.truncate(start);
         write_line(b'-', &error, out);
     }

@@ -1,6 +1,6 @@
 //! A run that is suspended while its host fetches the reply to a command.
 
-use super::{Code, Input, LibraryState, Machine, Script, chunk_name, write_outcome};
+use super::{Code, Input, LibraryState, Machine, Name, Script, write_outcome};
 use crate::header::Header;
 use crate::luau::Value;
 use crate::run::{Host, JsonSettings, ScriptRun};
@@ -13,8 +13,7 @@ pub struct ResumableRun {
     pub header: Header,
     machine: Machine,
     library_state: LibraryState,
-    /// The source, whose SHA-1 names the script in error replies; `None` for a function.
-    text: Option<Box<[u8]>>,
+    name: Name<Box<[u8]>>,
     /// Whether the client wants the script's result in RESP3.
     is_reply_resp3: bool,
     /// Whether the script has chosen RESP3 for the replies of its commands (`redis.setresp`).
@@ -51,15 +50,15 @@ impl ResumableRun {
     ) -> Result<Self, String> {
         let (script, is_reply_resp3) = (machine.load_code(code, has_timed_out)?, input.resp3);
         let Script { header, function, library_state, .. } = script;
-        let text = script.text.map(Box::from);
+        let name = Name { is_function: script.name.is_function, text: script.name.text.into() };
         machine
-            .push_call(function, text.is_none(), input)
+            .push_call(function, name.is_function, input)
             .map_err(|_| machine.state.memory_limit().error())?;
         Ok(Self {
             header,
             machine,
             library_state,
-            text,
+            name,
             is_reply_resp3,
             resp3: false,
             cjson_settings: JsonSettings::default(),
@@ -71,8 +70,8 @@ impl ResumableRun {
     /// Otherwise appends its reply to `out`, and returns whether it was aborted.
     pub fn resume(&mut self, host: &mut dyn Host, out: &mut Vec<u8>) -> Option<bool> {
         let Machine { state, random_state, .. } = &mut self.machine;
-        let text = self.text.as_deref();
-        let mut run = ScriptRun::new(host, random_state, chunk_name(text), state.memory_limit());
+        let name = Name { is_function: self.name.is_function, text: &*self.name.text };
+        let mut run = ScriptRun::new(host, random_state, name.of_chunk(), state.memory_limit());
         run.has_library_tables = self.library_state.has_tables;
         (run.resp3, run.cjson_settings, run.lines_logged, run.awaits_reply) =
             (self.resp3, self.cjson_settings, self.lines_logged, Some(false));
@@ -90,7 +89,7 @@ impl ResumableRun {
         let error = (outcome != Some(true)).then(|| stack.top_index());
         run.error_line = (0..8).find_map(|level| stack.caller_line(level));
         let refusal = self.library_state.end_call(stack, error);
-        Some(write_outcome(state, run, error, refusal, (text, self.is_reply_resp3), out))
+        Some(write_outcome(state, run, error, refusal, (name, self.is_reply_resp3), out))
     }
 
     /// The state of `math.random`.
