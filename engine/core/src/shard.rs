@@ -72,6 +72,8 @@ pub use replicas::change_feed::{ChangeListener, Delta, SlotChange};
 pub(crate) use replicas::eviction::STAYS_FULL_ABOVE_PERCENT;
 pub use slots::siblings::{NoSiblings, Sibling, Siblings};
 pub use transport::ConnectionId;
+#[doc(hidden)]
+pub use turn::busy::BusyResponder;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -93,6 +95,7 @@ use crate::interface::{ClusterView, Conditions};
 use crate::stats::work::WorkTotals;
 use clients::Clients;
 use clients::batch::Batch;
+use clients::lending::Loan;
 use context::Context;
 use env::ShardEnv;
 use inbound::{InboundBuffers, InboundHandler};
@@ -273,6 +276,13 @@ impl Shard {
     pub fn set_script_time(&mut self, time: ScriptTime) {
         self.slots.scripts.timer.time_limit = time;
         self.env.context.settings.script_time_max = time.max;
+    }
+
+    /// Lets a [`BusyResponder`] answer this shard's clients. The node must have no peers.
+    #[doc(hidden)]
+    pub fn enable_busy_responder(&mut self) {
+        let libraries = self.slots.scripts.libraries.clone();
+        self.clients.connections.loan = Some(Box::new(Loan { libraries, ..Loan::default() }));
     }
 
     /// Gives TIME a clock that returns the time since 1970. Without one, TIME counts microseconds

@@ -11,6 +11,7 @@ mod tls_refusals;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use mio::{Events, Poll, Token};
@@ -455,6 +456,7 @@ impl Reactor {
     /// Stops on the assumption that the node will be restarted: within `--drain`, even during a
     /// leave. A second call, or `--drain 0`, stops at once.
     fn stop(&mut self, now: Moment) {
+        self.abort_long_scripts();
         self.admin_requests.on_stop();
         let was_leaving = self.node.leaving();
         if !self.shutdown.is_requested() {
@@ -470,6 +472,13 @@ impl Reactor {
             self.node.leave_without_draining(now);
             self.run_node_actions(now);
             self.shutdown.exit_at_once(now);
+        }
+    }
+
+    /// A standalone node's script may run for longer than a supervisor waits for the exit.
+    fn abort_long_scripts(&self) {
+        for shard in self.shard_counters.iter() {
+            shard.scripts.is_node_stopping.store(true, Relaxed);
         }
     }
 

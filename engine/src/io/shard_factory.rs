@@ -23,7 +23,7 @@ use super::redis_directory;
 use super::shards::{Shards, ThreadShardHandle};
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
-use super::worker::{ProcessSampler, Worker};
+use super::worker::{ProcessSampler, Worker, long_script};
 use crate::admin::Requests;
 use crate::config::{ContainerLimits, ServeConfig};
 use crate::tls::NodeTls;
@@ -91,6 +91,11 @@ impl ShardFactory<'_> {
             max: config.script_time_max,
             clock: Some(clock::thread_cpu_time),
         });
+        if config.is_standalone() {
+            shard.enable_busy_responder();
+            let gauges = &shard_counters[usize::from(index)].scripts;
+            gauges.progress_hook.get_or_init(|| long_script::on_progress);
+        }
         if let Some(bytes_per_second) = config.given.scrub_bytes_per_second {
             shard.set_scrub_rate(bytes_per_second);
         }

@@ -3,6 +3,7 @@
 mod connections;
 mod handshakes;
 mod lingering;
+pub(super) mod long_script;
 mod migrate;
 mod process_stats;
 mod socket;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 use mio::{Events, Poll};
-use piccolo_core::shard::{Action, ListenerKind, MeshBatch, NewClient};
+use piccolo_core::shard::{Action, ListenerKind, MeshBatch, NewClient, Shard};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 use piccolo_store::collection::free_dropped_pages;
@@ -28,6 +29,7 @@ use super::shards::ThreadShardHandle;
 use crate::admin::AdminRequest;
 use crate::tls::NodeTls;
 use connections::{Connections, MovedSocket};
+use long_script::LongScripts;
 use migrate::MigrateThreads;
 pub(super) use process_stats::ProcessSampler;
 use socket::Socket;
@@ -50,6 +52,7 @@ pub(super) enum SiblingMessage {
 pub(super) struct Worker {
     shard: ThreadShardHandle,
     connections: Connections,
+    long_scripts: LongScripts,
     migrate: MigrateThreads,
     /// The queues to and from the reactor, the sibling shards and the WAL thread.
     queues: ShardQueues,
@@ -77,6 +80,7 @@ impl Worker {
             shard,
             migrate: MigrateThreads::new(queues.own_waker.clone(), tls.clone()),
             connections: Connections::new(poll, clock, tls),
+            long_scripts: LongScripts::new(clock),
             queues,
             clock,
             unsent_route_updates: Vec::new(),
@@ -113,7 +117,7 @@ impl Worker {
             self.connections.read_all(self.shard.lock());
             self.connections.close_overdue_handshakes(self.shard.lock(), now.moment);
             self.refresh_clock();
-            self.shard.turn();
+            self.long_scripts.during(&mut self.connections, &self.queues, || self.shard.turn());
             if let Some(wal) = &mut self.queues.wal {
                 wal.send_blocks(self.shard.lock(), self.exit_at.is_some());
             }
@@ -170,7 +174,7 @@ impl Worker {
     /// Zero if a connection has work. Otherwise records the last turn's busy time, and returns the
     /// time to the shard's deadline, at most `QUEUE_FULL_RETRY_DELAY` if a push must be retried.
     fn next_poll_timeout(&mut self) -> Duration {
-        if self.connections.has_work(self.shard.lock()) {
+        if self.connections.has_work(self.shard.lock()) || !self.long_scripts.deferred.is_empty() {
             return Duration::ZERO;
         }
         let now = self.clock.now().moment;
@@ -181,10 +185,13 @@ impl Worker {
 
     /// Takes new client connections and links, control messages, and the order to stop.
     fn receive_from_reactor(&mut self) {
-        while let Some(handoff) = self.queues.from_reactor.pop() {
+        while let Some(handoff) =
+            self.long_scripts.deferred.pop_front().or_else(|| self.queues.from_reactor.pop())
+        {
             match handoff {
                 ReactorToShardMessage::Accepted(stream, address, kind) => {
-                    self.accept(stream, address, kind);
+                    let socket = accept(self.shard.lock(), stream, address, kind);
+                    self.register(socket);
                 }
                 ReactorToShardMessage::Loader(stream) => {
                     let address = ([127, 0, 0, 1], 0).into();
@@ -203,32 +210,6 @@ impl Worker {
         }
     }
 
-    /// Gives a new connection to the shard, and polls it.
-    #[cold]
-    fn accept(&mut self, stream: TcpStream, address: SocketAddr, kind: ConnectionKind) {
-        let is_link = matches!(kind, ConnectionKind::Peer);
-        let is_exempt_from_tls =
-            matches!(kind, ConnectionKind::ClearTextClient | ConnectionKind::UnixClient { .. });
-        let (shard, client) = (self.shard.lock(), |port| new_client(&stream, address, port));
-        let connection_id = match kind {
-            ConnectionKind::Client(port) => shard.accept(client(port)),
-            ConnectionKind::ClearTextClient => shard.accept(client(ListenerKind::Client)),
-            ConnectionKind::UnixClient { path, tcp_port } => {
-                let local = SocketAddr::new(address.ip(), tcp_port);
-                shard.accept_at_unix_socket(
-                    NewClient { local, ..client(ListenerKind::Client) },
-                    path,
-                )
-            }
-            ConnectionKind::SentinelClient => {
-                shard.accept_at_sentinel_port(client(ListenerKind::Client))
-            }
-            ConnectionKind::Peer => shard.accept_link(),
-        };
-        let socket = Socket::new(connection_id, stream, address, false, is_link);
-        self.register(Socket { is_exempt_from_tls, ..socket });
-    }
-
     /// Updates the shard's clock. Input must be handled with a time read after it arrived: a lease
     /// that was valid before may have expired, and another node may lead by now.
     fn refresh_clock(&mut self) {
@@ -241,7 +222,10 @@ impl Worker {
             let shard = self.shard.lock();
             shard.set_now(self.clock.now());
             match message {
-                SiblingMessage::Batch(batch) => shard.receive_batch(from, batch),
+                SiblingMessage::Batch(batch) => {
+                    let receive = || shard.receive_batch(from, batch);
+                    self.long_scripts.during(&mut self.connections, &self.queues, receive);
+                }
                 SiblingMessage::Link(moved) => self.connections.adopt(shard, *moved),
             }
         });
@@ -314,6 +298,34 @@ impl Worker {
             siblings.send(moved.link.destination(), SiblingMessage::Link(Box::new(moved)));
         }
     }
+}
+
+/// Gives a new connection to the shard.
+#[cold]
+fn accept(
+    shard: &mut Shard,
+    stream: TcpStream,
+    address: SocketAddr,
+    kind: ConnectionKind,
+) -> Socket {
+    let is_link = matches!(kind, ConnectionKind::Peer);
+    let is_exempt_from_tls =
+        matches!(kind, ConnectionKind::ClearTextClient | ConnectionKind::UnixClient { .. });
+    let client = |port| new_client(&stream, address, port);
+    let connection_id = match kind {
+        ConnectionKind::Client(port) => shard.accept(client(port)),
+        ConnectionKind::ClearTextClient => shard.accept(client(ListenerKind::Client)),
+        ConnectionKind::UnixClient { path, tcp_port } => {
+            let local = SocketAddr::new(address.ip(), tcp_port);
+            shard.accept_at_unix_socket(NewClient { local, ..client(ListenerKind::Client) }, path)
+        }
+        ConnectionKind::SentinelClient => {
+            shard.accept_at_sentinel_port(client(ListenerKind::Client))
+        }
+        ConnectionKind::Peer => shard.accept_link(),
+    };
+    let socket = Socket::new(connection_id, stream, address, false, is_link);
+    Socket { is_exempt_from_tls, ..socket }
 }
 
 fn new_client(stream: &TcpStream, address: SocketAddr, port: ListenerKind) -> NewClient {

@@ -284,6 +284,12 @@ impl<'a> Keyspace<'a> {
         self.version
     }
 
+    /// The slot's tables of all databases.
+    #[doc(hidden)]
+    pub fn tables(&self) -> &Tables {
+        self.tables
+    }
+
     /// A key with its hash.
     #[inline]
     pub fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {

@@ -322,7 +322,7 @@ impl ScriptRun<'_, '_> {
             (Place::Session(C::LastSave), _) => reply.integer(self.lastsave_reply as i64),
             (Place::Session(C::Wait), _) => self.durability.wait(args, reply),
             (Place::Session(C::WaitAof), _) => self.durability.write_synced_counts(args, reply),
-            (Place::Session(C::Info), _) => info::write(args, reply)?,
+            (Place::Session(C::Info), _) => info::write(self, args, reply)?,
             // COMMAND is the only container that resolves without a subcommand.
             (Place::Session(C::Command) | Place::Container(_), _) => {
                 docs::command_with_names(self.audit.command_names.get(), args, reply);

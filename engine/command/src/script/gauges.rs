@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use piccolo_resp::Args;
@@ -105,6 +105,15 @@ pub struct ScriptMemory {
     pub source_bytes: u64,
 }
 
+/// The memory of the whole node, for INFO in a script.
+#[doc(hidden)]
+pub trait NodeMemory:
+    std::fmt::Debug + Send + Sync + std::panic::RefUnwindSafe + std::panic::UnwindSafe
+{
+    /// `used_memory` and `maxmemory`.
+    fn used_and_max_bytes(&self) -> Option<(u64, u64)>;
+}
+
 /// A shard's script metrics, and the flag by which SCRIPT KILL stops its script. The shard that
 /// runs the scripts writes the metrics; any thread may read them, or kill.
 #[derive(Debug, Default)]
@@ -120,6 +129,15 @@ pub struct ScriptGauges {
     slow_scripts: Mutex<Vec<Arc<SlowScript>>>,
     running_function: Mutex<Option<RunningFunction>>,
     memory_by_kind: Mutex<[ScriptMemory; 2]>,
+    /// Set when the shard is created.
+    #[doc(hidden)]
+    pub node_memory: OnceLock<Box<dyn NodeMemory>>,
+    /// The shard's thread calls this at each check of a script that has run for a millisecond.
+    #[doc(hidden)]
+    pub progress_hook: OnceLock<fn(&Self)>,
+    /// Tells that hook that the node has begun to stop.
+    #[doc(hidden)]
+    pub is_node_stopping: AtomicBool,
 }
 
 impl ScriptGauges {
@@ -184,6 +202,9 @@ impl ScriptGauges {
             }
             self.running_millis.store(duration.as_millis() as u64, Relaxed);
             self.state.fetch_or(TIMED, Release);
+            if let Some(hook) = self.progress_hook.get() {
+                hook(self);
+            }
         }
     }
 

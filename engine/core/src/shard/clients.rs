@@ -18,6 +18,7 @@ mod draining;
 mod failure;
 pub(crate) mod fast_path;
 mod idle;
+pub(crate) mod lending;
 mod memory_release;
 mod monitors;
 mod native;

@@ -7,6 +7,7 @@ mod endpoints;
 pub(crate) mod losses;
 pub(crate) mod members;
 pub(crate) mod memory;
+mod node_memory;
 pub(crate) mod settings;
 pub(crate) mod slowlog;
 pub(crate) mod users;
@@ -86,6 +87,8 @@ pub(crate) struct Context {
     /// The users are confirmed, the node is not monitored, and no script was busy at the last tick:
     /// one flag for the fast paths to test.
     pub(crate) skips_checks: bool,
+    /// Only in a [`BusyResponder`](super::BusyResponder): the script that blocks the real shard.
+    pub(crate) blocking_script: Option<ScriptKind>,
     /// The node's memory limit and eviction policy.
     pub(crate) memory: MemoryLimit,
 
@@ -140,6 +143,7 @@ impl Context {
             cache: None,
             is_monitored: false,
             skips_checks: true,
+            blocking_script: None,
             memory: MemoryLimit::new(memory_max, policy),
             counters: Counters::default(),
             losses: losses::PendingLossWarnings::default(),
@@ -161,6 +165,7 @@ impl Context {
         context.update_memory_limit();
         context.update_command_settings();
         context.update_node_password();
+        context.show_memory_to_scripts();
         context
     }
 
@@ -287,9 +292,7 @@ impl Context {
 
     /// The scripts that have blocked other shards for longer than `busy-reply-threshold`.
     pub(crate) fn busy_scripts(&self) -> impl Iterator<Item = ScriptKind> {
-        let Settings { busy_reply_threshold, script_time_max, .. } = self.settings;
-        let threshold = busy_reply_threshold.filter(|it| !it.is_zero() && *it < script_time_max);
-        threshold.into_iter().flat_map(|threshold| {
+        self.settings.effective_busy_threshold().into_iter().flat_map(|threshold| {
             self.shared.iter().filter_map(move |it| it.scripts.running_for(threshold))
         })
     }

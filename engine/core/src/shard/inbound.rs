@@ -237,7 +237,7 @@ impl InboundHandler<'_> {
     /// Serves the slot requests of a batch in prefetched groups, sharing long bodies without a
     /// copy.
     fn serve_sibling_requests(&mut self, from: u16, batch: &MeshMessages) {
-        let Self { slots, env, .. } = self;
+        let Self { clients, slots, env, .. } = self;
         for body in batch.long_bodies() {
             env.shared_command_buffers.open(body.clone());
         }
@@ -246,9 +246,11 @@ impl InboundHandler<'_> {
                 slots.start_prefetch_for_request(&env.context, work.head.slot, work.body);
             }
             slots.finish_prefetch();
-            for (address, work) in part {
-                slots.serve(env, &work, Requester { shard: from, address });
-            }
+            clients.connections.lend(env, |env| {
+                for (address, work) in part {
+                    slots.serve(env, &work, Requester { shard: from, address });
+                }
+            });
         }
         env.shared_command_buffers.close(0);
     }

@@ -1,6 +1,7 @@
 //! One turn of the shard's event loop: the order of its phases, and the execution of client
 //! commands.
 
+pub(super) mod busy;
 mod dispatch;
 
 use std::ops::ControlFlow;
@@ -56,7 +57,12 @@ impl Shard {
         if self.env.context.now.moment >= self.slots.read_permits.deadline() {
             self.update_read_permits();
         }
-        self.slots.resume_held_requests(&mut self.env);
+        self.slots.renew_turn_budget();
+        if !self.slots.held_requests.slots_to_resume.is_empty() {
+            self.clients
+                .connections
+                .lend(&mut self.env, |env| self.slots.resume_held_requests(env));
+        }
         self.slots.send_durable_votes(&mut self.env);
         self.dispatch_events();
         self.clients.send_deferred(&mut self.slots, &mut self.env);

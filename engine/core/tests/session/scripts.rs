@@ -37,12 +37,12 @@ fn a_script_without_declared_keys_is_executed_once_though_it_catches_errors() {
 #[test]
 fn info_in_a_script_has_the_same_version_and_role_as_outside() {
     let mut node = Node::new(None);
-    let outside = node.send("INFO server replication\n").0;
+    let outside = node.send("INFO server memory replication\n").0;
     for sections in ["", "ALL", "replication Server"] {
         let call = format!("EVAL \"return redis.call('info', unpack(ARGV))\" 0 {sections}\n");
         let inside = node.send(&call).0;
         assert!(inside.contains("\nredis_version:") && inside.contains("\nrole:"), "{inside}");
-        for line in inside.lines().skip(1) {
+        for line in inside.lines().skip(1).filter(|it| !it.starts_with("used_memory:")) {
             assert!(
                 outside.lines().any(|client_line| client_line == line),
                 "{line} is not in {outside}"
@@ -54,7 +54,7 @@ fn info_in_a_script_has_the_same_version_and_role_as_outside() {
 #[test]
 fn a_script_that_requests_other_info_sections_is_refused_and_rolled_back() {
     let replies =
-        send("EVAL \"redis.call('incr', 'k') redis.call('info', 'memory')\" 1 k\nEXISTS k\n");
+        send("EVAL \"redis.call('incr', 'k') redis.call('info', 'stats')\" 1 k\nEXISTS k\n");
     assert!(replies.0.starts_with("-LIMIT ") && replies.0.ends_with("\n:0\n"), "{replies:?}");
 }
 

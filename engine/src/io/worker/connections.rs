@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Token};
-use piccolo_core::shard::{ConnectionId, MovedLink, Shard};
+use piccolo_core::shard::{BusyResponder, ConnectionId, MovedLink, Shard};
 use piccolo_schema::time::Moment;
 
 use super::handshakes::{Handshakes, Progress};
@@ -210,6 +210,31 @@ impl Connections {
             more
         });
         read_queue.rotate_left(still_readable);
+        self.read_queue = read_queue;
+    }
+
+    /// Answers the commands that were read before a script began to block the shard.
+    pub(super) fn answer_received_commands(&mut self, responder: &mut BusyResponder) {
+        let clients = self.sockets.iter().flatten().map(|it| it.id);
+        for client in clients.filter(|it| responder.serves(*it)).collect::<Vec<_>>() {
+            responder.answer(client);
+            self.write(&mut responder.shard, client, usize::MAX);
+        }
+    }
+
+    /// Reads once from each readable client that the responder serves, and writes the replies.
+    pub(super) fn read_and_answer(&mut self, responder: &mut BusyResponder) {
+        self.handshakes.start_turn();
+        let mut read_queue = std::mem::take(&mut self.read_queue);
+        read_queue.retain(|&client| {
+            if !responder.serves(client) {
+                return true;
+            }
+            let more = self.read(&mut responder.shard, client, &mut 0);
+            responder.answer(client);
+            self.write(&mut responder.shard, client, usize::MAX);
+            more
+        });
         self.read_queue = read_queue;
     }
 

@@ -8,6 +8,7 @@ use piccolo_schema::time::Moment;
 use super::backpressure::WAITING_CLIENT_INPUT_BYTES_MAX;
 use super::backpressure::budget::{BudgetCharge, CHARGED_CLIENT_BYTES_MIN, ClientMemoryBudget};
 use super::backpressure::output_limiter::OutputLimiter;
+use super::lending::Loan;
 use super::session::{Pause, Session};
 use crate::shard::context::slowlog::LoggedCommand;
 use crate::shard::features::tracking::noloop::Noloop;
@@ -42,7 +43,7 @@ pub(crate) struct Connection {
     /// Bytes of the answers from which its next reply is being built.
     pub(crate) partial_result_bytes: usize,
     /// The outbox length beyond which the connection yields for this turn.
-    pub(super) turn_output_limit: usize,
+    pub(crate) turn_output_limit: usize,
     /// Since when its replies are corked, waiting for the following ones.
     pub(crate) corked_since: Option<Moment>,
     /// It is in the shard's queue of connections with input.
@@ -180,6 +181,8 @@ pub(crate) struct Connections {
     pub(crate) noloop: Noloop,
     /// Counts the error replies sent to clients, for INFO.
     pub(crate) error_counts: Arc<ErrorCounts>,
+    /// Set if the connections are [lent](Self::lend) while a script runs.
+    pub(crate) loan: Option<Box<Loan>>,
 }
 
 impl Connections {
@@ -195,6 +198,7 @@ impl Connections {
             task_queue: TaskQueue::default(),
             noloop: Noloop::default(),
             error_counts,
+            loan: None,
         }
     }
 

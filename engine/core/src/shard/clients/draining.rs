@@ -39,6 +39,13 @@ impl Clients {
         }
     }
 
+    /// Removes the clients without a socket, whose remaining commands would only get BUSY.
+    pub(crate) fn drop_closed_clients(&mut self, env: &mut ShardEnv) {
+        for connection_id in std::mem::take(&mut self.draining) {
+            self.on_closed(env, connection_id);
+        }
+    }
+
     /// Empties the outbox, and resumes what has waited for space in it.
     fn discard_output(&mut self, connection_id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(connection_id) else { return };

@@ -381,6 +381,20 @@ impl Session {
             && self.failure.is_none()
     }
 
+    /// Whether this is an ordinary RESP client for which no other part of the shard keeps state.
+    pub(crate) fn is_self_contained(&self) -> bool {
+        self.native.is_none()
+            && self.pushes.is_none()
+            && self.replies.is_empty()
+            && self.blocked.is_none()
+            && self.unsent_pops.is_none()
+            && self.batch.is_none()
+            && self.pause != Pause::UntilUnpaused
+            && !self.is_monitor()
+            && !self.is_backup_tool
+            && !self.login.is_loader
+    }
+
     /// Whether no reply is pending. In either case, pauses the commands after the current one until
     /// no reply is pending.
     pub(crate) fn pause_until_answered(&mut self) -> bool {

@@ -10,7 +10,7 @@ use crate::register::Table;
 use crate::users::{SharedUsers, Users};
 
 /// The users as of the start of the turn, and this shard's settings for them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct UserView {
     pub(crate) shared: Arc<SharedUsers>,
     pub(crate) table: Arc<Table<Users>>,

@@ -98,6 +98,9 @@ impl Clients {
 
     #[inline(never)]
     fn update_active_registers(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        if env.context.blocking_script.is_some() {
+            return;
+        }
         let has_settings_work = env.context.users.shared.settings.is_active();
         if self.registers.next_advance_at <= env.context.now.moment
             || !slots.user_requests.is_empty()

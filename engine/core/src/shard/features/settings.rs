@@ -63,6 +63,9 @@ impl Clients {
         let settings = &env.context.settings;
         self.connections.output_limiter.set_limits(settings.output_limits);
         slots.scripts.memory_limit = settings.script_memory_limit;
+        if let Some(loan) = &mut self.connections.loan {
+            loan.context = None;
+        }
         if let Some((state, disk)) = slots.feed.disk.as_mut().zip(settings.disk.as_ref()) {
             state.set_policy(disk.sync, settings.is_append_only);
         }

@@ -439,7 +439,7 @@ impl ShardIo<'_> {
         }
         let Some(request) = forwarder.requests.get_mut(id) else { return };
         (request.destination, request.head.redirect_round) = (Some(to), fence);
-        transmit(slots, env, id, request);
+        transmit(connections, slots, env, id, request);
         self.deliver_same_shard_answers();
     }
 
@@ -568,7 +568,13 @@ fn on_script_left_slot(
 
 /// Passes a request to its destination. A local slot answers by request id like any other, so that
 /// a redirect finds the request again.
-fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &mut PendingRequest) {
+fn transmit(
+    connections: &mut Connections,
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    id: u64,
+    request: &mut PendingRequest,
+) {
     let validity = request.limit_start(&slots.routes, env).unwrap_or_default();
     let (work, address) =
         (SlotWorkRequest { head: request.head, body: &request.body }, ReturnAddress::Own(id));
@@ -576,7 +582,8 @@ fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &mut Pendin
     match request.destination {
         Some(Destination::Here) => {
             let opened = long.map(|body| env.shared_command_buffers.open(body));
-            slots.serve(env, &work, Requester { shard: env.context.index, address });
+            let requester = Requester { shard: env.context.index, address };
+            connections.lend(env, |env| slots.serve(env, &work, requester));
             if let Some(opened) = opened {
                 env.shared_command_buffers.close(opened);
             }

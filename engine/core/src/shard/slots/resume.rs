@@ -21,18 +21,8 @@ const SEARCHED_REQUESTS_MAX: usize = 16;
 
 impl Slots {
     /// Resumes the held requests of slots whose state has changed, or that waited for a later turn.
-    /// Also renews the turn's reply budget.
-    #[inline]
+    /// Once the turn's budget runs out, the other slots stay marked. Then renews the budget.
     pub(crate) fn resume_held_requests(&mut self, env: &mut ShardEnv) {
-        self.renew_turn_budget();
-        if !self.held_requests.slots_to_resume.is_empty() {
-            self.resume_all_slots(env);
-        }
-    }
-
-    /// Resumes the marked slots until the budget runs out; the rest stay marked. Then renews the
-    /// budget.
-    fn resume_all_slots(&mut self, env: &mut ShardEnv) {
         for slot in self.held_requests.take_slots_to_resume() {
             if self.is_turn_budget_exhausted() {
                 self.held_requests.schedule_resume(slot);

@@ -209,7 +209,7 @@ fn the_slot_has_none_of_the_writes_of_a_script_that_is_rolled_back() {
 #[test]
 fn a_script_that_passes_on_the_limit_error_of_a_command_is_rolled_back() {
     let mut node = Node::new();
-    let script = "local e = redis.pcall('info', 'memory') redis.call('set', KEYS[1], 1) return e";
+    let script = "local e = redis.pcall('info', 'stats') redis.call('set', KEYS[1], 1) return e";
     assert!(node.call(&["EVAL", script, "2", "k", "other"]).starts_with("-LIMIT"));
     assert_eq!(node.call(&["EXISTS", "k"]), ":0\r\n");
 }

@@ -58,6 +58,11 @@ impl Inbox {
         &self.buffer()[self.unread_offset..]
     }
 
+    /// Whether this is the default, which replaces a client's inbox while its command runs.
+    pub(crate) fn is_taken(&self) -> bool {
+        self.capacity_kept_when_empty == 0
+    }
+
     /// The number of unread bytes.
     pub(crate) fn len(&self) -> usize {
         self.buffer().len() - self.unread_offset

@@ -164,6 +164,11 @@ impl Settings {
         }
     }
 
+    /// `busy-reply-threshold`, unless it is zero, or scripts are aborted earlier.
+    pub(crate) fn effective_busy_threshold(&self) -> Option<Duration> {
+        self.busy_reply_threshold.filter(|it| !it.is_zero() && *it < self.script_time_max)
+    }
+
     /// Whether the setting is on at this node. Other members may differ, or lack the feature.
     #[inline]
     pub(crate) fn has_local_reads(&self) -> bool {

@@ -97,7 +97,7 @@ impl Clients {
         };
         env.context.sample_command(database, call.command, &call.args);
         let (mut held_reply, mut must_restart) = (None, false);
-        self.connections.send_script_reply(call.connection_id, |reply| {
+        self.connections.lend_and_reply(env, call.connection_id, |env, reply| {
             let start = reply.written();
             slots.run_fast_path_script(env, slot_index, text, &call.args, terms, reply);
             must_restart = slots.scripts.must_restart();
@@ -211,13 +211,10 @@ impl ScriptDispatch<'_> {
                 slots.scripts.allow_restart();
             }
             slots.scripts.local_caller = Some(session.script_caller());
-            slot = slots.run_script_until_first_key(
-                &mut env.context,
-                text,
-                &call.args,
-                (database, only_reads),
-                reply,
-            );
+            slot = clients.connections.lend(env, |env| {
+                let mode = (database, only_reads);
+                slots.run_script_until_first_key(&mut env.context, text, &call.args, mode, reply)
+            });
             if slots.scripts.must_restart() || slot.is_some() {
                 answer.clear();
             }
@@ -225,6 +222,9 @@ impl ScriptDispatch<'_> {
             // instead.
             listener_kind = ListenerKind::Client;
         }
+        let Some(session) = clients.connections.session(call.connection_id) else {
+            return Ok(DispatchResult::Accepted);
+        };
         let has_unknown_reads = session.tracks_reads()
             && slots.scripts.reads(&env.context.hasher, text, &call.args) == ScriptReads::AnyKeys
             && transactions::are_available(&env.context, session.listener_kind);

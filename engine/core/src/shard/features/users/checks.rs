@@ -4,6 +4,7 @@
 use piccolo_command::acl::audit::{Actor, Refusal};
 use piccolo_command::acl::{Denial, User};
 use piccolo_command::run::execabort_error;
+use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::spec::{Flags, Group};
 use piccolo_command::{Command, Place, SessionCommand, glob, secrets};
 use piccolo_resp::{Args, Span};
@@ -78,7 +79,7 @@ pub(crate) fn check_command(
     } else if is_exec && let Some(text) = check_queued_commands(context, session) {
         text
     } else if !context.skips_checks
-        && let Some(text) = busy_error(context, command)
+        && let Some(text) = busy_error(context, call)
     {
         // The script may be this client's own, which must not fail the rest of its pipeline.
         if !session.replies.is_empty() {
@@ -86,6 +87,13 @@ pub(crate) fn check_command(
             return Err(Obstacle::MustWait);
         }
         text
+    } else if let Some(kind) = context.blocking_script
+        && session.transaction.is_none()
+        && command.name == "shutdown"
+    {
+        // The real shard runs the command once the script has been rolled back.
+        context.own_shared_counters().scripts.kill_kind(kind);
+        return Err(Obstacle::MustWait);
     } else {
         return Ok(());
     };
@@ -105,10 +113,26 @@ fn is_sentinel_command(command: &Command) -> bool {
 
 /// The error while a script is busy. With several scripts, each can still be killed.
 #[cold]
-fn busy_error(context: &Context, command: &Command) -> Option<String> {
+fn busy_error(context: &Context, call: &Invocation<'_>) -> Option<String> {
+    if let Some(kind) = context.blocking_script {
+        return (!runs_in_blocked_shard(kind, call)).then(|| kind.busy_error());
+    }
     let kinds: Vec<_> = context.busy_scripts().collect();
-    let is_allowed = kinds.iter().any(|kind| kind.allows_while_busy(command));
+    let is_allowed = kinds.iter().any(|kind| kind.allows_while_busy(call.command));
     kinds.first().filter(|_| !is_allowed).map(|kind| kind.busy_error())
+}
+
+/// Whether a command is exempt from BUSY, and needs neither slots nor messaging.
+fn runs_in_blocked_shard(
+    kind: ScriptKind,
+    Invocation { command, args, .. }: &Invocation<'_>,
+) -> bool {
+    if command.name == "shutdown" {
+        let words = || args.iter().skip(1).map(<[u8]>::to_ascii_lowercase);
+        return words().any(|it| it == b"nosave")
+            && words().all(|it| matches!(&it[..], b"nosave" | b"now" | b"force"));
+    }
+    kind.allows_while_busy(command) && command.keys.first == 0 && command.messaging().is_none()
 }
 
 /// The error if the user has lost a permission since a command was queued.

@@ -630,7 +630,10 @@ fn resume(
     call_count: usize,
 ) -> Result<ScriptProgress, AttemptError> {
     let (certainty, member) = (pass.certainty(), pass.member());
-    let progress = script.resume_as(certainty, &mut member.repetition, reply, task::now().wall);
+    let progress = with_shard(|shard| {
+        let (repetition, now) = (&mut member.repetition, task::now().wall);
+        shard.connections.lend(shard.env, |_| script.resume_as(certainty, repetition, reply, now))
+    });
     let time_max = REPEATED_TIME_MAX + REPEATED_TIME_PER_CALL * call_count as u32;
     let is_slow = member.repetition.duration > time_max
         && matches!(progress, Some(ScriptProgress::Called(_)));
