@@ -28,6 +28,8 @@ pub(crate) struct SharedState {
     /// The number of shards whose writes wait for the disk (backpressure).
     pub(crate) shards_delaying_writes: AtomicU64,
     pub(crate) unsynced_pool: UnsyncedPool,
+    /// Set once protected mode has denied a client.
+    pub(crate) first_denial: OnceLock<()>,
 }
 
 /// One shard's part of the node's memory, by which all shards admit replicas and evict.

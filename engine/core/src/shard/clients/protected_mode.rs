@@ -17,10 +17,18 @@ const DENIED_ERROR: &str = "DENIED Redis is running in protected mode: the defau
 impl Clients {
     /// Opens the connection of a new session. If protected mode denies it, its input is discarded,
     /// and it is closed after the error.
-    pub(super) fn open_or_deny(&mut self, context: &Context, session: Session) -> ConnectionId {
+    pub(super) fn open_or_deny(&mut self, context: &mut Context, session: Session) -> ConnectionId {
         let is_denied = context.settings.protected_mode == ProtectedMode::Yes
             && context.users.is_default_user_nopass()
             && !is_local(session.info.address.ip());
+        if is_denied && context.shared[0].state.first_denial.set(()).is_ok() {
+            context.warn(format!(
+                "protected mode denied the client {}, because the default user has no password: \
+                 set --requirepass, or --protected-mode no on a trusted network. Further denials \
+                 are not logged",
+                session.info.address
+            ));
+        }
         let connection_id = self.connections.open(session);
         if is_denied && let Some(connection) = self.connections.get_mut(connection_id) {
             connection.cut_off_at = Some(context.now.moment);
