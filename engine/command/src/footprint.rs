@@ -6,7 +6,7 @@ use piccolo_schema::shard_message::Transfer;
 
 use crate::cross_slot::CrossSlotPlan;
 use crate::run::request_parser;
-use crate::spec::Group;
+use crate::spec::{Flags, Group};
 use crate::{Command, Place};
 
 /// What a request touches in its slot. A key stands for that name in every database.
@@ -50,6 +50,7 @@ impl<'a> Footprint<'a> {
 fn has_unnamed_keys(command: &Command, args: &Args<'_>) -> bool {
     match command.place {
         Place::Script(_) | Place::Sweep(_) => true,
+        _ if command.flags.contains(Flags::SWAPS_DATABASES) => true,
         _ if command.cross_slot() == Some(CrossSlotPlan::Sort) => {
             args.iter().skip(2).any(|word| word.contains(&b'*'))
         }
@@ -88,6 +89,7 @@ mod tests {
             (Command, "EVAL x 1 a"),
             (Command, "SORT a BY {a}*"),
             (Command, "FLUSHDB"),
+            (Command, "SWAPDB 0 1"),
             (Sweep, "SLOT.KEYS *"),
             (Sweep, "GATHER.READ 0 SUNION a"),
         ] {

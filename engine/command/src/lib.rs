@@ -62,6 +62,7 @@ pub mod run;
 pub mod script;
 mod streams;
 mod strings;
+mod swap;
 pub mod sweep;
 mod table;
 #[cfg(test)]

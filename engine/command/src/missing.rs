@@ -42,11 +42,6 @@ pub(super) const ABSENT: &[Absent] = &[
             backup`, or as an RDB file with `piccolo export`",
     },
     Absent {
-        names: "replicaof slaveof",
-        hint: "Replication is per slot and automatic: add a node with --join, or copy from \
-            Redis with `piccolo import`",
-    },
-    Absent {
         names: "failover",
         hint: "Failover is automatic: SHUTDOWN or `piccolo leave` transfers a node's slots to \
             the other nodes",

@@ -57,7 +57,7 @@ const SUMMARIZED: &str = "\
     lastsave monitor piccolo.backup piccolo.dump piccolo.json.del piccolo.json.get \
     piccolo.json.merge piccolo.json.patch piccolo.json.set piccolo.restore readonly readwrite save \
     script|flush script|kill script|load sentinel|ckquorum sentinel|get-master-addr-by-name \
-    sentinel|master sentinel|masters sentinel|sentinels swapdb";
+    sentinel|master sentinel|masters sentinel|sentinels";
 
 /// The page as Markdown.
 pub fn page() -> String {
@@ -140,7 +140,7 @@ fn notes(command: &Command) -> String {
 /// A note on which slots or nodes the command affects; `None` for a single-key command.
 fn scope_note(command: &Command) -> Option<&'static str> {
     match command.place {
-        _ if command.keys.is_single_key() => None,
+        _ if command.keys.is_single_key() || command.flags.contains(Flags::SWAPS_DATABASES) => None,
         _ if command.keys == KeySpec::STREAMS => Some("Atomic; per slot with `BLOCK`."),
         _ if command.is_atomic_across_slots() => Some("Atomic."),
         _ if CrossSlotStrategy::of(command) == Some(CrossSlotStrategy::KeyByKey) => {

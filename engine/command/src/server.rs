@@ -39,6 +39,12 @@ pub(crate) const ROWS: &[Row] = commands! {
         categories: "@admin @slow @dangerous",
         note: "Not in Redis: for \
             [`piccolo restore`](../operations/backups.md). Needs write access to all keys.";
+    "replicaof" 3 [ADMIN NOSCRIPT STALE] (0 0 0) Server "5.0.0" Server(ServerCommand::ReplicaOf),
+        "Confirm with NO ONE that this node replicates no other server",
+        note: REPLICAOF_NOTE;
+    "slaveof" 3 [ADMIN NOSCRIPT STALE] (0 0 0) Server "1.0.0" Server(ServerCommand::ReplicaOf),
+        "Confirm with NO ONE that this node replicates no other server",
+        note: REPLICAOF_NOTE;
     "module" -2 [] (0 0 0) Server "4.0.0" Container,
         "A container for module commands",
         subcommands: MODULE, help: help::MODULE;
@@ -48,6 +54,9 @@ pub(crate) const ROWS: &[Row] = commands! {
         tips: &[tip::NONDETERMINISTIC, tip::SPECIAL_REQUEST, tip::SPECIAL_RESPONSE],
         note: "Cluster port. A Valkey command. Every node accepts every cursor. Not in scripts.";
 };
+
+const REPLICAOF_NOTE: &str = "Only `NO ONE`, which changes nothing. Add a node with `--join`, or \
+    copy from Redis with `piccolo import`.";
 
 const MODULE: &[Row] = commands! {
     "module|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "5.0.0" Session(Help),
@@ -74,4 +83,6 @@ pub enum ServerCommand {
     Migrate,
     PiccoloBackup,
     PiccoloRestore,
+    #[doc(hidden)]
+    ReplicaOf,
 }

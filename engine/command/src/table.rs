@@ -3,7 +3,8 @@
 
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::{
-    COLLECTIONS, EXTENDED_COMMANDS, FIELD_EXPIRY, FUNCTIONS, MESSAGING, MODULE_TYPES, TRANSACTIONS,
+    COLLECTIONS, EXTENDED_COMMANDS, FIELD_EXPIRY, FUNCTIONS, MESSAGING, MODULE_TYPES, RELEASE_0_6,
+    TRANSACTIONS,
 };
 use piccolo_store::keyspace::Keyspace;
 
@@ -30,13 +31,13 @@ use super::spec::Merge::{Ok, Sum, Values};
 use super::spec::ScriptGivenBy::{Name, Text};
 use super::spec::SessionCommand::{
     Asking, Auth, Discard, Echo, Exec, Hello, Info, LastSave, Multi, Ping, Quit, Readonly,
-    Readwrite, Reset, Select, Shutdown, SwapDb, Time, Unwatch, Wait, WaitAof, Watch,
+    Readwrite, Reset, Select, Shutdown, Time, Unwatch, Wait, WaitAof, Watch,
 };
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::strings::{increx, lcs, msetex};
 use super::{
     bits, bloom, containers, dump, expiry, geo, help, hyperloglog, json, migrate, multi_key,
-    native, object, options, rename, streams, strings, sweep, transaction,
+    native, object, options, rename, streams, strings, swap, sweep, transaction,
 };
 
 /// The rows of each data type are defined next to its handlers.
@@ -112,7 +113,8 @@ impl Command {
     /// of the other features check for themselves, and have errors of their own.
     #[inline]
     pub fn needs_upgrade(&self, args: &Args<'_>, lacking: u64) -> bool {
-        let lacking = lacking & (EXTENDED_COMMANDS | FIELD_EXPIRY | FUNCTIONS | MODULE_TYPES);
+        let lacking =
+            lacking & (EXTENDED_COMMANDS | FIELD_EXPIRY | FUNCTIONS | MODULE_TYPES | RELEASE_0_6);
         lacking != 0 && lacking & self.requires_with(args) != 0
     }
 
@@ -391,8 +393,13 @@ const BASIC: &[Row] = commands! {
         tips: &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED],
         categories: "@keyspace @write @slow @dangerous",
         note: "Flushes the whole cluster. `ASYNC` and `SYNC` behave the same.";
-    "swapdb" 3 [WRITE FAST DANGEROUS] (0 0 0) Server "4.0.0" Session(SwapDb),
-        "Refused, as in a Redis Cluster",
+    "swapdb" 3 [WRITE FAST DANGEROUS MAY_TAKE_LONG SWAPS_DATABASES] (0 0 0) Server "4.0.0"
+        Across(swap::swapdb),
+        "Swap the keys of two databases",
+        requires: RELEASE_0_6,
+        event: Event::ByHandler,
+        order: Order::BARRIER,
+        note: "Only for [databases that share a slot](../applications/databases.md#swapdb).",
         categories: "@keyspace @write @fast @dangerous";
     "eval" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "2.6.0" Script(Text),
         "Run a Lua script",

@@ -385,17 +385,23 @@ impl ScriptRun<'_, '_> {
     /// the first key, and fails.
     fn check_keys(&mut self, command: &Command, args: &Args<'_>) -> Result<(), &'static str> {
         let (locator, database) = (self.keyspace.locator(), self.keyspace.database());
-        for key_slot in command.keys(args).map(|index| locator.slot(database, args.get(index))) {
-            if Some(key_slot) != self.limits.slot {
-                self.first_key_slot = self.limits.slot.is_none().then_some(key_slot);
-                return Err(if self.has_key_in_slot {
-                    CROSS_SLOT_ERROR
-                } else {
-                    NONDETERMINISTIC_KEY_ERROR
-                });
-            }
-            self.has_key_in_slot = true;
+        for index in command.keys(args) {
+            self.check_slot(locator.slot(database, args.get(index)))?;
         }
+        command.swap_slot(locator, database, args).map_or(Ok(()), |slot| self.check_slot(slot))
+    }
+
+    #[inline]
+    fn check_slot(&mut self, slot: Slot) -> Result<(), &'static str> {
+        if Some(slot) != self.limits.slot {
+            self.first_key_slot = self.limits.slot.is_none().then_some(slot);
+            return Err(if self.has_key_in_slot {
+                CROSS_SLOT_ERROR
+            } else {
+                NONDETERMINISTIC_KEY_ERROR
+            });
+        }
+        self.has_key_in_slot = true;
         Ok(())
     }
 

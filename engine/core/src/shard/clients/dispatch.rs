@@ -89,9 +89,9 @@ impl Invocation<'_> {
     /// The single slot that answers the command in `database`, if there is one.
     fn slot_in(&self, locator: &Locator, database: Database, port: ListenerKind) -> Option<Slot> {
         match self.command.place {
-            Place::Slot(_) | Place::Split(..) | Place::Across(_) => {
-                self.slot_of(locator, self.command.keys(&self.args), database)
-            }
+            Place::Slot(_) | Place::Split(..) | Place::Across(_) => self
+                .slot_of(locator, self.command.keys(&self.args), database)
+                .or_else(|| self.command.swap_slot(locator, database, &self.args)),
             // On the cluster port, a sweep covers only the slots of this node.
             Place::Sweep(sweep) if sweep != Sweep::FlushAll && port != ListenerKind::Cluster => {
                 locator.database_slot(database)

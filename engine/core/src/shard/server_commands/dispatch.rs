@@ -5,7 +5,7 @@ use piccolo_command::server::ServerCommand;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 
-use super::{ServerCommands, info, memory, persistence};
+use super::{ServerCommands, info, memory, persistence, stateless};
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::select::selectable_database;
 use crate::shard::clients::session::{ListenerKind, Pause, ReplyMode, Session};
@@ -110,18 +110,24 @@ impl ServerCommandCall<'_> {
                 self.broadcast(&ShardRequest::PurgeMemory, AnswerMergeFormat::Ok)
             }
             _ => {
-                self.send_answer(|call, reply| call.immediate_answer(which, reply));
+                self.send_answer(|call, reply| call.immediate_answer(which, args, reply));
                 true
             }
         }
     }
 
     /// Answers one of those commands that waits for nothing, and so may be in a transaction.
-    pub(super) fn immediate_answer(&self, which: ServerCommand, reply: &mut Reply<'_>) {
+    pub(super) fn immediate_answer(
+        &self,
+        which: ServerCommand,
+        args: &Args<'_>,
+        reply: &mut Reply<'_>,
+    ) {
         let context = &self.env.context;
         match which {
             ServerCommand::BgRewriteAof => persistence::request_rewrite(context, reply),
             ServerCommand::ModuleList => piccolo_command::modules::write_list(reply),
+            ServerCommand::ReplicaOf => stateless::replicaof(self.listener_kind(), args, reply),
             ServerCommand::MemoryStats => memory::write_stats(context, reply),
             ServerCommand::MemoryDoctor => {
                 let client_bytes_max = self.clients.connections.budget.bytes_max() as u64;

@@ -42,7 +42,6 @@ impl ServerCommandCall<'_> {
                     Err(text) => reply.error(&text),
                 }
             }
-            SessionCommand::SwapDb => reply.error("ERR SWAPDB is not allowed in cluster mode"),
             SessionCommand::Command => {
                 command::docs::command_with_names(self.env.context.command_names(), args, reply);
             }
@@ -73,6 +72,20 @@ impl ServerCommandCall<'_> {
             }
             _ => reply.error("ERR Command not allowed inside a transaction"),
         }
+    }
+}
+
+/// REPLICAOF and SLAVEOF. A node never replicates a Redis, so `NO ONE` has nothing to stop.
+pub(super) fn replicaof(listener_kind: ListenerKind, args: &Args<'_>, reply: &mut Reply<'_>) {
+    if listener_kind == ListenerKind::Cluster {
+        reply.error("ERR REPLICAOF not allowed in cluster mode.");
+    } else if args.get(1).eq_ignore_ascii_case(b"no") && args.get(2).eq_ignore_ascii_case(b"one") {
+        reply.ok();
+    } else {
+        reply.error(
+            "ERR only REPLICAOF NO ONE is supported. Replication is per slot and automatic: add a \
+             node with --join, or copy from Redis with `piccolo import`",
+        );
     }
 }
 

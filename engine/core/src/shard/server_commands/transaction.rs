@@ -210,7 +210,7 @@ impl ServerCommandCall<'_> {
                     self.stateless_answer(which, args, reply);
                 }
                 Executor::Acl(which) => self.answer_acl_query(which, args, reply),
-                Executor::Server(which) => self.immediate_answer(which, reply),
+                Executor::Server(which) => self.immediate_answer(which, args, reply),
                 Executor::Container => {
                     self.stateless_answer(SessionCommand::Command, args, reply);
                 }

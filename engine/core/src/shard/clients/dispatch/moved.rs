@@ -2,6 +2,7 @@
 //! compute. If the locator puts a key elsewhere, the node forwards the command.
 
 use piccolo_command::script::declared_keys;
+use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Place};
 use piccolo_gossip::State;
 use piccolo_resp::Args;
@@ -28,6 +29,10 @@ pub(crate) fn command_routing_error(
 ) -> Option<String> {
     if listener_kind != ListenerKind::Cluster {
         return None;
+    }
+    // A client that sent it to every node would swap several times.
+    if command.flags.contains(Flags::SWAPS_DATABASES) {
+        return Some("ERR SWAPDB is not allowed in cluster mode".into());
     }
     routing_error(slots, context, listener_kind, hash_slots(command, args))
 }

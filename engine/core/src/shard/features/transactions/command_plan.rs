@@ -111,6 +111,9 @@ pub(super) fn plan_call(
     if sorts_across_slots(&context.locator, command, args, database) {
         return CallPlan::Paged(PagedPlan::Sort);
     }
+    if let Some(slot) = command.swap_slot(&context.locator, database, args) {
+        return CallPlan::InSlot(slot);
+    }
     let mut slots = command.keys(args).map(|at| context.locator.slot(database, args.get(at)));
     if let Some(slot) = slots.next().filter(|slot| slots.all(|other| other == *slot)) {
         return CallPlan::InSlot(slot);

@@ -2,6 +2,7 @@
 
 use piccolo_command::pubsub::MessagingCommand;
 use piccolo_command::script::forwarded_keys;
+use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Place};
 use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
@@ -127,6 +128,7 @@ pub(super) fn can_be_submitted<'a>(
             (matches!(it.command.place, Slot(_) | Split(..) | Across(_) | Script(_))
                 || is_publish(it.command))
                 && it.database == database
+                && !it.command.flags.contains(Flags::SWAPS_DATABASES)
                 && it.precomputed_reply.is_empty()
         })
 }
