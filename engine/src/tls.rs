@@ -43,8 +43,14 @@ impl NodeTls {
         let auth_admin =
             if auth_clients == AuthClients::Yes { AuthClients::Optional } else { auth_clients };
         let peer_names = settings.tls_peer_name.clone().unwrap_or_default();
+        let suites = settings.tls_suites().map_err(Error::List)?;
+        let needs_links = settings.join.is_some();
         let was_trusted = AtomicBool::new(false);
         let configs = Reloadable::new(&settings.tls_files(), move |credentials| {
+            let credentials = &credentials.with_suites(suites.clone());
+            if needs_links {
+                credentials.check_version()?;
+            }
             let mut clients = credentials.server_config(auth_clients, &[])?;
             // A client that closes with unread tickets resets the connection, which can drop its
             // last commands.
@@ -62,6 +68,10 @@ impl NodeTls {
             match (was_trusted.fetch_or(is_trusted, Relaxed), is_trusted) {
                 (_, true) => {}
                 (true, false) => return Err(LinkConfigs::refusal_of(credentials)),
+                (false, false) if credentials.check_version().is_err() => tracing::warn!(
+                    "--tls-cert is X.509 version 1, which other nodes and Piccolo's own clients \
+                     refuse; for them, issue it again with an extension such as subjectAltName"
+                ),
                 (false, false) => tracing::warn!("{}", LinkConfigs::refusal_of(credentials)),
             }
             credentials.warn_if_unnamed();

@@ -10,6 +10,7 @@ use rustls::{ClientConfig, ServerConfig};
 
 use crate::files::Contents;
 use crate::identity::Identity;
+use crate::suites::Suites;
 use crate::trust::{ClientVerifier, PROVIDER, SYSTEM, Trust};
 use crate::{AuthClients, Certificate, Error, FileProblem, Files};
 
@@ -20,6 +21,7 @@ use crate::{AuthClients, Certificate, Error, FileProblem, Files};
 pub struct Credentials {
     pub(crate) identity: Option<Identity>,
     pub(crate) ca: Option<Arc<Trust>>,
+    suites: Suites,
 }
 
 impl Credentials {
@@ -29,7 +31,32 @@ impl Credentials {
     ///
     /// If a file is unusable, the key does not match, or the certificate is not valid now.
     pub fn load(files: &Files) -> Result<Self, Error> {
-        Self::parse(&files.read()?, UnixTime::now())
+        let credentials = Self::parse(&files.read()?, UnixTime::now())?;
+        credentials.check_version().map(|()| credentials)
+    }
+
+    /// A server can present a version 1 certificate to other TLS libraries, but rustls accepts none
+    /// from a peer.
+    ///
+    /// # Errors
+    ///
+    /// If the program's own certificate has that version.
+    #[doc(hidden)]
+    pub fn check_version(&self) -> Result<(), Error> {
+        match &self.identity {
+            Some(identity) if identity.leaf().is_version_1 => {
+                let (path, problem) = (identity.path.clone(), FileProblem::Version1);
+                Err(Error::File { flag: "--tls-cert", path, problem })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A copy whose configurations allow only `suites`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_suites(&self, suites: Suites) -> Self {
+        Self { identity: self.identity.clone(), ca: self.ca.clone(), suites }
     }
 
     pub(crate) fn parse(contents: &Contents, now: UnixTime) -> Result<Self, Error> {
@@ -40,7 +67,8 @@ impl Credentials {
         };
         let ca = contents.ca.as_ref();
         let ca = ca.map(|file| Trust::parse(&file.bytes).map_err(|problem| file.error(problem)));
-        Ok(Self { identity, ca: ca.transpose()?.map(Arc::new) })
+        let suites = Suites(Arc::clone(&PROVIDER));
+        Ok(Self { identity, ca: ca.transpose()?.map(Arc::new), suites })
     }
 
     /// The program's own certificate.
@@ -103,7 +131,7 @@ impl Credentials {
             return Err(Error::File { flag: "--tls-cert", path, problem });
         }
         let verifies_clients = verifier.offer_client_auth();
-        let mut config = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.suites.0))
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
             .with_client_cert_verifier(verifier)
@@ -120,14 +148,15 @@ impl Credentials {
     pub(crate) fn client_config_with(&self, verifier: Arc<dyn ServerCertVerifier>) -> ClientConfig {
         // A server with optional client certificates refuses an invalid one, but accepts none.
         let identity = self.identity.as_ref().filter(|identity| identity.leaf().is_for_clients);
-        Self::client_config_as(identity, verifier)
+        self.client_config_as(identity, verifier)
     }
 
     pub(crate) fn client_config_as(
+        &self,
         identity: Option<&Identity>,
         verifier: Arc<dyn ServerCertVerifier>,
     ) -> ClientConfig {
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&self.suites.0))
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
             .dangerous()

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use crate::certificate::date;
 use crate::handshake::UNSUPPORTED_SIGNATURE;
+use crate::suites::BadList;
 
 /// Why the TLS settings cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,6 +38,10 @@ pub enum Error {
     /// No node can verify a signature in the chain of a node's certificate.
     #[error("nodes would refuse --tls-cert, which {UNSUPPORTED_SIGNATURE}")]
     UnsupportedSignature,
+    /// A list of versions or suites is unusable.
+    #[doc(hidden)]
+    #[error("{0}")]
+    List(BadList),
 }
 
 /// What is wrong with a PEM file.

@@ -51,7 +51,8 @@ pub fn explain(error: &Error) -> String {
             InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
         ) => "the peer sent clear text, not TLS; use TLS on both sides or on neither".into(),
         Error::PeerIncompatible(why) => format!(
-            "the peer must support TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20 ({why:?})"
+            "the peer must support TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20, within any \
+             limits of --tls-protocols, --tls-ciphersuites and --tls-ciphers ({why:?})"
         ),
         Error::General(message) => message.clone(),
         other => other.to_string(),

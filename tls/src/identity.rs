@@ -10,7 +10,7 @@ use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use crate::files::Content;
 use crate::{Certificate, Error, FileProblem, pem};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) path: PathBuf,
     /// The certificate of the key, then each issuer of the one before.
@@ -63,8 +63,6 @@ fn check_usable(leaf: &Certificate, now: u64) -> Result<(), FileProblem> {
         Err(FileProblem::Expired(leaf.not_after))
     } else if now < leaf.not_before {
         Err(FileProblem::NotYetValid(leaf.not_before))
-    } else if leaf.is_version_1 {
-        Err(FileProblem::Version1)
     } else {
         Ok(())
     }

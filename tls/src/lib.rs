@@ -33,6 +33,8 @@ mod pem;
 mod reload;
 pub mod session;
 mod settings;
+#[doc(hidden)]
+pub mod suites;
 #[cfg(test)]
 mod tests;
 mod trust;

@@ -51,20 +51,21 @@ impl LinkConfigs {
         }
         let verifier = Arc::new(NodeVerifier { trust: credentials.server_trust(), names });
         Ok(Self {
-            accepts_own_certificate: verifier
-                .verify(&own.der, &intermediates(credentials), UnixTime::now())
-                .is_ok(),
+            accepts_own_certificate: !own.is_version_1
+                && verifier.verify(&own.der, &intermediates(credentials), UnixTime::now()).is_ok(),
             inbound: Arc::new(credentials.server_config_with(verifier.clone())?),
-            outbound: Arc::new(Credentials::client_config_as(
-                credentials.identity.as_ref(),
-                verifier,
-            )),
+            outbound: Arc::new(
+                credentials.client_config_as(credentials.identity.as_ref(), verifier),
+            ),
         })
     }
 
     /// The error to report for `credentials` if [`Self::accepts_own_certificate`] is false.
     pub fn refusal_of(credentials: &Credentials) -> Error {
         let Some(own) = credentials.certificate() else { return Error::NoCertificate };
+        if let Err(error) = credentials.check_version() {
+            return error;
+        }
         let trust = credentials.server_trust();
         match trust.verify_server_chain(&own.der, &intermediates(credentials), UnixTime::now()) {
             Err(rustls::Error::InvalidCertificate(error)) if has_unsupported_signature(&error) => {

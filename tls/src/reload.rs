@@ -74,7 +74,9 @@ impl ClientTls {
     ///
     /// Those of [`Credentials::load`].
     pub fn load(files: &Files) -> Result<Self, Error> {
-        Self::new(files, |credentials| Ok(credentials.client_config()))
+        Self::new(files, |credentials| {
+            credentials.check_version().map(|()| credentials.client_config())
+        })
     }
 }
 

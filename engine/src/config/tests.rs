@@ -448,6 +448,9 @@ fn parse_errors_give_a_valid_example() {
         "tls-key",
         "tls-ca",
         "tls-peer-name",
+        "tls-protocols",
+        "tls-ciphersuites",
+        "tls-ciphers",
     ];
     for word in words.iter().filter(|word| !texts.contains(&word.as_str())) {
         for wrong in ["30s", "-1", "1.5", "x", "99999999999999999999"] {

@@ -1,5 +1,6 @@
 //! The TLS flags of a node.
 
+use piccolo_tls::suites::{BadList, Suites};
 use piccolo_tls::{AuthClients, CertificateUser, Files, Mode};
 
 use super::{ConfigError, GivenSettings};
@@ -12,6 +13,11 @@ impl GivenSettings {
 
     pub(crate) fn tls_files(&self) -> Files {
         Files { cert: self.tls_cert.clone(), key: self.tls_key.clone(), ca: self.tls_ca.clone() }
+    }
+
+    pub(crate) fn tls_suites(&self) -> Result<Suites, BadList> {
+        let lists = [&self.tls_protocols, &self.tls_ciphersuites, &self.tls_ciphers];
+        Suites::select(lists.map(|list| list.as_deref().unwrap_or_default()))
     }
 
     /// Refuses a setting that would have no effect, so that no operator relies on it.
@@ -30,6 +36,9 @@ impl GivenSettings {
             ("tls-ca", self.tls_ca.is_some(), cert),
             ("tls-mode", self.tls_mode.is_some(), cert),
             ("tls-peer-name", self.tls_peer_name.is_some(), cert),
+            ("tls-protocols", self.tls_protocols.is_some(), cert),
+            ("tls-ciphersuites", self.tls_ciphersuites.is_some(), cert),
+            ("tls-ciphers", self.tls_ciphers.is_some(), cert),
             ("tls-auth-clients", verifies, cert),
             ("tls-auth-clients", verifies, (self.tls_ca.is_some(), "--tls-ca")),
             ("tls-auth-clients-user", names_user, (verifies, "--tls-auth-clients yes or optional")),

@@ -281,6 +281,12 @@ macro_rules! settings_table {
         given tls_auth_clients_user: CertificateUser;
     /// Accept as nodes only certificates with one of these names, such as *.db.example.com
     "tls-peer-name": flag(TLS, "NAME,.."), given tls_peer_name: Vec<String> = values::peer_name;
+    /// The TLS versions to allow [default: "TLSv1.2 TLSv1.3"]
+    "tls-protocols": flag(TLS, "VERSIONS"), given tls_protocols: String;
+    /// The suites of TLS 1.3 to allow, preferred first [default: all]
+    "tls-ciphersuites": flag(TLS, "SUITE:.."), given tls_ciphersuites: String;
+    /// The suites of TLS 1.2 to allow, as a cipher list of OpenSSL [default: all]
+    "tls-ciphers": flag(TLS, "LIST"), given tls_ciphers: String;
 
     /// The channels that a new user may use
     "acl-pubsub-default": no_flag().mutable(Choice(&["allchannels", "resetchannels"])),

@@ -10,10 +10,8 @@ use crate::config::resolve::{Network, SystemNetwork};
 use crate::config::{ClientPort, ListenAddress};
 
 /// What a server with a TLS port cannot do, and what to do instead.
-const UNSUPPORTED_WITH_TLS: [(&str, &str); 4] = [
+const UNSUPPORTED_WITH_TLS: [(&str, &str); 2] = [
     ("tls-ca-cert-dir", "put the certificates into one file, and name it in tls-ca-cert-file"),
-    ("tls-ciphers", "remove this: all ciphers are AEAD with forward secrecy"),
-    ("tls-ciphersuites", "remove this: the suites use AES-GCM or ChaCha20-Poly1305"),
     ("tls-key-file-pass", "decrypt the key with `openssl pkey`, and remove this"),
 ];
 
@@ -63,12 +61,7 @@ impl Translator<'_> {
                 return Err(directive.refuse(format_args!("not supported: {advice}")));
             }
         }
-        if let Some(protocols) = self.nonempty("tls-protocols") {
-            let allowed = protocols.value()?.to_ascii_lowercase();
-            if !(allowed.contains("tlsv1.2") && allowed.contains("tlsv1.3")) {
-                return Err(protocols.refuse("allow \"TLSv1.2 TLSv1.3\", which are always on"));
-            }
-        }
+        self.set_tls_suites()?;
         let (clients, user) = (self.last["tls-auth-clients"], self.last["tls-auth-clients-user"]);
         let verifies = clients.normalized(Choice(&["yes", "no", "optional"]))?;
         self.set(clients, &clients.name, &verifies)?;
@@ -85,6 +78,18 @@ impl Translator<'_> {
             }
         }
         Ok(())
+    }
+
+    fn set_tls_suites(&mut self) -> Result<(), Refusal> {
+        for name in ["tls-protocols", "tls-ciphersuites", "tls-ciphers"] {
+            let Some(list) = self.nonempty(name) else { continue };
+            // With both versions, 0.5.0 accepts any other words.
+            let text = list.value()?.to_ascii_lowercase();
+            if !(name == "tls-protocols" && text.contains("tlsv1.2") && text.contains("tlsv1.3")) {
+                self.set(list, name, list.value()?)?;
+            }
+        }
+        self.given.tls_suites().map(drop).map_err(|bad| self.last[bad.flag].refuse(bad.advice))
     }
 }
 

@@ -162,7 +162,7 @@ fn a_refusal_has_the_line_and_advice_but_no_secret() {
         ("user a on '>secret nopass'", "one word"),
         ("user a secret", "Syntax error"),
         ("tls-key-file-pass secret\ntls-port 1", "openssl"),
-        ("tls-protocols TLSv1.3\ntls-port 1", "TLSv1.2"),
+        ("tls-protocols TLSv1.1\ntls-port 1", "TLSv1.2"),
         ("tls-port 1\ntls-cert-file c", "tls-ca-cert-file"),
         ("port 0", "unixsocket"),
         ("save 60", "pairs"),
