@@ -6,6 +6,7 @@ pub(super) mod hints;
 mod log_output;
 mod sources;
 mod supervisor;
+mod syslog;
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -75,7 +76,7 @@ fn configure_and_run(words: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
     let dir = std::env::current_dir().map_err(|why| format!("the working directory: {why}"))?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let (path, directives) = loaded.clone();
-    let Translation { given, mut settings, files, process, notes } =
+    let Translation { given, mut settings, files, process, mut notes } =
         translate(&directives, &dir, cores)?;
     settings.rewriter = path.map(|path| Rewriter::new(path, dir.clone(), directives));
     let mut config =
@@ -84,10 +85,17 @@ fn configure_and_run(words: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
     config.redis_extras = Some(settings);
     if print_config {
         io::check_node_files(&config)?;
-        return Ok(print(PROGRAM, equivalent_file(&config, &notes, &dir)));
+        return Ok(print(PROGRAM, equivalent_file(&config, &process, &notes, &dir)));
     }
     let supervisor = Supervisor::new(&process);
-    if process.daemonize && !is_daemon && !supervisor.is_systemd() {
+    if process.syslog.is_some() {
+        notes.warnings.extend(syslog::check());
+    }
+    if process.daemonize && !is_daemon && !supervisor.is_present() {
+        // A daemon has no standard output, so the terminal may be the only place for these.
+        for warning in notes.warnings.iter().filter(|_| process.log_file.is_none()) {
+            print_stderr(&format!("{PROGRAM}: warning: {}\n", text::escaped(warning)));
+        }
         return Ok(daemon::start(&loaded).map_err(|why| format!("cannot daemonize: {why}"))?);
     }
     serve(config, &process, notes, &supervisor)
@@ -115,9 +123,10 @@ fn serve(
     mut notes: Notes,
     supervisor: &Supervisor,
 ) -> Result<ExitCode, Box<dyn Error>> {
-    let output = LogOutput::open(process.log_file.as_deref())?;
+    let output = LogOutput::open(process)?;
     let format = config.given.log_format.unwrap_or_default();
     let _flush = logger::start_nonblocking_to(output, config.log_level, format);
+    supervisor.notify_upstart();
     let socket = config.given.unix_socket.clone();
     let outcome = io::run_node_reporting(config, &mut |progress| match progress {
         Progress::Listening => {
@@ -165,7 +174,12 @@ fn irrelevant_line(notes: &Notes) -> Option<String> {
 }
 
 /// The output of `--print-config`.
-fn equivalent_file(config: &ServeConfig, notes: &Notes, dir: &Path) -> String {
+fn equivalent_file(
+    config: &ServeConfig,
+    process: &ProcessSettings,
+    notes: &Notes,
+    dir: &Path,
+) -> String {
     let mut settings = config.effective_settings();
     settings.unix_socket = settings.unix_socket.map(|path| dir.join(path));
     let mut comments = notes.warnings.clone();
@@ -188,6 +202,10 @@ fn equivalent_file(config: &ServeConfig, notes: &Notes, dir: &Path) -> String {
     }
     let commands = notes.without_flag.iter();
     comments.extend(commands.map(|(name, value)| format!("no key for: CONFIG SET {name} {value}")));
+    // The image's entry point checks that its user can write to these.
+    comments.push(format!("no key for: dir {}", dir.display()));
+    comments
+        .extend(process.log_file.iter().map(|it| format!("no key for: logfile {}", it.display())));
     comments.extend(irrelevant_line(notes));
     let mut file = settings.to_toml(|_| true);
     file.extend(comments.iter().map(|comment| format!("# {}\n", text::escaped(comment))));

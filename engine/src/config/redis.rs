@@ -6,6 +6,7 @@
 mod listeners;
 mod rewrite;
 pub(crate) mod syntax;
+mod syslog;
 #[cfg(test)]
 mod tests;
 mod translate;
@@ -20,6 +21,7 @@ use piccolo_core::shard::{StartupSettings, normalize_setting};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use rewrite::Rewriter;
+pub(crate) use syslog::SyslogSettings;
 pub(crate) use translate::{Notes, ProcessSettings, Translation, translate};
 
 /// The start of a directive that gives any flag of `piccolo serve`.

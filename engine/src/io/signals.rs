@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mio::net::UnixStream;
 use mio::{Interest, Registry, Token};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
+use signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2, SIGXFSZ};
 
 /// The signals that a node handles.
 #[derive(Debug)]
@@ -21,6 +21,10 @@ impl Signals {
     /// ignores SIGXFSZ.
     pub(super) fn watch(registry: &Registry, stops: Token, hangups: Token) -> io::Result<Self> {
         ignore_sigxfsz()?;
+        // Scripts send these to make a server reopen its log or print its stacks, not to end it.
+        for signal in [SIGUSR1, SIGUSR2, SIGALRM] {
+            signal_hook::flag::register(signal, Arc::default())?;
+        }
         Ok(Self {
             stops: watch(&[SIGTERM, SIGINT], registry, stops)?,
             sighup_pipe: watch(&[SIGHUP], registry, hangups)?,

@@ -76,6 +76,9 @@ pub static TABLE: &[Definition] = &[
     row("logfile", "", Immutable).combined(),
     row("pidfile", "", Immutable).combined(),
     row("supervised", "no", Immutable).combined(),
+    row("syslog-enabled", "no", Immutable).combined(),
+    row("syslog-facility", "local0", Immutable).combined(),
+    row("syslog-ident", "redis", Immutable).combined(),
     row("tls-ciphers", "", Restart).combined(),
     row("tls-ciphersuites", "", Restart).combined(),
     row("tls-protocols", "", Restart).combined(),
@@ -95,8 +98,6 @@ pub static TABLE: &[Definition] = &[
         .differs("the WAL is fsynced during compaction too"),
     row("stop-writes-on-bgsave-error", "yes", YesOrNo)
         .differs("a failed save refuses no write, but a failed write to the WAL does"),
-    row("syslog-enabled", "no", Immutable)
-        .differs("the log goes only to logfile or standard output"),
 
     row("aof-load-truncated", "yes", YesOrNo)
         .refused("a write that a crash has cut short is always dropped: remove this"),
@@ -331,8 +332,6 @@ pub static TABLE: &[Definition] = &[
     row("set-proc-title", "yes", Immutable),
     row("slowlog-entry-max-argc", "32", range(2, INT_MAX)).not_portable(),
     row("slowlog-entry-max-string-len", "128", range(1, i64::MAX)).not_portable(),
-    row("syslog-facility", "local0", Immutable),
-    row("syslog-ident", "redis", Immutable),
     row("use-exit-on-panic", "no", YesOrNo),
     row("watchdog-period", "0", INT),
 ];

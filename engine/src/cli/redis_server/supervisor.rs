@@ -1,9 +1,13 @@
-//! What a process supervisor watches: the pid file, and systemd's notification socket.
+//! What a process supervisor watches: the pid file, systemd's notification socket, or the SIGSTOP
+//! that upstart expects.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::{env, fs, io, process};
+
+use signal_hook::consts::SIGSTOP;
+use signal_hook::low_level::raise;
 
 use crate::config::redis::ProcessSettings;
 
@@ -11,16 +15,30 @@ use crate::config::redis::ProcessSettings;
 pub(super) struct Supervisor {
     pid_file: Option<PathBuf>,
     notify_socket: Option<OsString>,
+    is_upstart: bool,
 }
 
 impl Supervisor {
     pub(super) fn new(settings: &ProcessSettings) -> Self {
-        let notify_socket = env::var_os("NOTIFY_SOCKET").filter(|_| settings.is_supervised);
-        Self { pid_file: settings.pid_file.clone(), notify_socket }
+        let notify_socket = env::var_os("NOTIFY_SOCKET").filter(|_| settings.notifies_systemd);
+        let is_upstart = settings.notifies_upstart
+            && notify_socket.is_none()
+            && env::var_os("UPSTART_JOB").is_some();
+        Self { pid_file: settings.pid_file.clone(), notify_socket, is_upstart }
     }
 
-    pub(super) fn is_systemd(&self) -> bool {
-        self.notify_socket.is_some()
+    /// Whether a supervisor has started the process, and would lose track of a daemon.
+    pub(super) fn is_present(&self) -> bool {
+        self.notify_socket.is_some() || self.is_upstart
+    }
+
+    /// Stops the process until upstart continues it, for a job with `expect stop`.
+    pub(super) fn notify_upstart(&self) {
+        if self.is_upstart
+            && let Err(error) = raise(SIGSTOP)
+        {
+            tracing::warn!("cannot notify upstart: {error}");
+        }
     }
 
     /// Returns a warning if that fails.

@@ -14,7 +14,9 @@ use piccolo_core::shard::RedisSettings;
 use piccolo_program::exit::one_line;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
-use super::{Directive, ExtraSettings, FLAG_PREFIX, LISTS, Refusal, Source, is_among};
+use super::{
+    Directive, ExtraSettings, FLAG_PREFIX, LISTS, Refusal, Source, SyslogSettings, is_among,
+};
 use crate::config::{GivenSettings, RedisFiles};
 
 const YES_OR_NO: Syntax = Choice(&["yes", "no"]);
@@ -49,7 +51,10 @@ pub(crate) struct Translation {
 pub(crate) struct ProcessSettings {
     pub(crate) daemonize: bool,
     /// Whether to notify systemd, if that has started the process.
-    pub(crate) is_supervised: bool,
+    pub(crate) notifies_systemd: bool,
+    /// The same for upstart.
+    pub(crate) notifies_upstart: bool,
+    pub(crate) syslog: Option<SyslogSettings>,
     pub(crate) pid_file: Option<PathBuf>,
     pub(crate) log_file: Option<PathBuf>,
 }
@@ -343,12 +348,16 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    fn process_settings(&self) -> Result<ProcessSettings, Refusal> {
+    fn process_settings(&mut self) -> Result<ProcessSettings, Refusal> {
+        let syslog = self.syslog_settings();
         let path = |name| self.nonempty(name).map(|it| self.dir.join(it.values.concat()));
-        let supervisor = self.last["supervised"].normalized(Choice(&["no", "systemd", "auto"]))?;
+        let supervisor =
+            self.last["supervised"].normalized(Choice(&["no", "upstart", "systemd", "auto"]))?;
         Ok(ProcessSettings {
             daemonize: self.is_yes("daemonize")?,
-            is_supervised: supervisor != "no",
+            notifies_systemd: matches!(&*supervisor, "systemd" | "auto"),
+            notifies_upstart: matches!(&*supervisor, "upstart" | "auto"),
+            syslog,
             pid_file: path("pidfile"),
             log_file: path("logfile"),
         })
