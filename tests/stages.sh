@@ -263,6 +263,12 @@ stage_backup_storage() {
 stage power-cuts 3 nodes "power cuts, full and lost disks on ext4 (root)"
 stage_power_cuts() { pytest_with_mounts tests/system/power_cuts; }
 
+stage administration 1 nodes "SWAPDB, TLS suites, syslog, signals and the entry point (root)"
+stage_administration() {
+  need openssl setpriv ip
+  pytest_with_mounts tests/system/administration
+}
+
 stage module-types 7 nodes "documents and Bloom filters against models, under faults (root)"
 stage_module_types() { pytest_with_mounts tests/system/module_types; }
 
