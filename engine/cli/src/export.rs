@@ -7,9 +7,12 @@
 mod collection;
 mod encoder;
 mod file;
+#[doc(hidden)]
+pub mod in_process;
 mod list;
 mod module;
 mod renames;
+mod repeats;
 pub(crate) mod replay;
 mod report;
 mod sorter;
@@ -18,17 +21,17 @@ mod stream;
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use piccolo_program::text::escaped;
 use piccolo_rdb::{Format, functions};
 use piccolo_schema::time::UnixMillis;
-use piccolo_text::plural::count_phrase;
 
-use self::encoder::Encoder;
-use self::replay::{RecordSink, malformed, replay};
+use self::encoder::{Encoder, Target};
+use self::repeats::Repeats;
+use self::replay::{Key, RecordSink, Value, malformed, replay};
 use self::report::{Droppable, Report};
 use crate::backup::new_file::directory_of;
 use crate::backup::node::{Node, Role};
@@ -36,7 +39,7 @@ use crate::backup::reader::Reader;
 use crate::backup::take::take;
 use crate::backup::{BackupError, ConnectionFlags, check_interrupt};
 use crate::import::progress::Progress;
-use crate::{interrupt, output, temporary};
+use crate::{interrupt, output, temporary, write_guard};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -77,8 +80,8 @@ pub struct ExportFlags {
 }
 
 impl ExportFlags {
-    fn format(&self) -> Format {
-        self.format.unwrap_or(Format::Redis7)
+    fn target(&self) -> Target {
+        Target { format: self.format, databases: self.databases, drop: self.drop.clone() }
     }
 }
 
@@ -122,7 +125,7 @@ pub fn run(flags: &ExportFlags, out: &mut dyn Write) -> Result<(), ExportError> 
         let report = convert(&backup, flags, file);
         check_interrupt()?;
         let report = report.map_err(write_error)?;
-        if let Some(refusal) = report.refusal(flags.format()) {
+        if let Some(refusal) = report.refusal(flags.target().format()) {
             return Err(ExportError::Unfit(refusal));
         }
         let bytes = file.metadata().map_err(write_error)?.len();
@@ -135,34 +138,50 @@ pub fn run(flags: &ExportFlags, out: &mut dyn Write) -> Result<(), ExportError> 
 
 fn convert(backup: &Reader, flags: &ExportFlags, file: &File) -> io::Result<Report> {
     let (manifest, directory) = (&backup.manifest, directory_of(&flags.file));
-    let libraries = functions::decode(&manifest.libraries, usize::MAX).map_err(|_| malformed())?;
+    let (target, libraries) = (flags.target(), decode_libraries(&manifest.libraries)?);
     let sink = BufWriter::with_capacity(BUFFER_BYTES, file);
-    let mut encoder = Encoder::new(flags, directory, manifest.time, &libraries, sink)?;
+    let mut encoder = Encoder::new(&target, directory, manifest.time, &libraries, sink)?;
     let mut progress = Progress::start("writing", manifest.key_count);
-    for &slot in manifest.blocks.keys() {
-        let read = |sink: RecordSink<'_>| {
-            backup.blocks(slot).try_for_each(|block| {
-                block.map_err(io::Error::other)?.pieces().try_for_each(|piece| sink(piece.records))
-            })
-        };
-        progress.advance(0, 0);
-        replay(directory, read, |key, value| {
-            check_interrupt().map_err(io::Error::other)?;
-            encoder.add(key, value).map(|()| progress.advance(1, 1))
-        })?;
-    }
+    progress.advance(0, 0);
+    add_keys(backup, directory, |key, value| {
+        check_interrupt().map_err(io::Error::other)?;
+        encoder.add(key, value).map(|()| progress.advance(1, 1))
+    })?;
     encoder.finish()
 }
 
+fn decode_libraries(payload: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+    functions::decode(payload, usize::MAX).map_err(|_| malformed())
+}
+
+/// Passes each key of the backup to `add`.
+fn add_keys(
+    backup: &Reader,
+    directory: &Path,
+    mut add: impl FnMut(Key<'_>, Value<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    for (&slot, blocks) in &backup.manifest.blocks {
+        let read = |sink: RecordSink<'_>| {
+            backup.blocks(slot).try_for_each(|block| {
+                write_guard::check(0)?;
+                block.map_err(io::Error::other)?.pieces().try_for_each(|piece| sink(piece.records))
+            })
+        };
+        let repeats = Repeats::for_records(blocks.iter().map(|block| block.bytes).sum());
+        replay(directory, repeats, read, &mut add)?;
+    }
+    Ok(())
+}
+
 fn summary(flags: &ExportFlags, report: &Report, bytes: u64, time: UnixMillis) -> String {
-    let (keys, size) = (count_phrase(report.key_count, "key", "keys"), output::bytes(bytes));
+    let (keys, size) = (report.keys(), output::bytes(bytes));
     let (name, seconds) = (escaped(&flags.file.to_string_lossy()), time.0 / 1000);
     let clock = format!("{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
     format!(
         "exported {keys} ({size}) to {name} for {}, {} with a TTL\n{report}\
          note: a server with `appendonly yes` ignores the file\n\
          the file is a snapshot of {clock} UTC, with only whole transactions and no later writes\n",
-        flags.format(),
+        flags.target().format(),
         report.keys_with_ttl
     )
 }

@@ -41,6 +41,7 @@ mod temporary;
 pub mod terminal;
 mod tls;
 pub mod top;
+mod write_guard;
 
 use clap::Args;
 

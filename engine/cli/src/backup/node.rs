@@ -16,6 +16,7 @@ use piccolo_wal::cluster_backup::message::{
 
 use super::{BackupError, ConnectionFlags, addresses, check_interrupt};
 use crate::import::ImportError;
+use crate::import::remote::address::Address;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::socket::{
     self, encode_command, is_error, is_unknown_command, status_or_error_text,
@@ -56,6 +57,16 @@ impl Node {
         let mut connection = RetryingConnection::to_any(addresses.into(), timeout);
         connection.has_only_small_requests = matches!(role, Role::Source);
         Ok(Self { connection, role, id: RandomState::new().hash_one(()), timeout })
+    }
+
+    /// The source, for an export that the node itself runs.
+    pub(crate) fn in_process(address: Address, timeout: Duration) -> Self {
+        let connection = RetryingConnection::to_known_server(address, timeout);
+        Self { connection, role: Role::Source, id: RandomState::new().hash_one(()), timeout }
+    }
+
+    pub(super) fn shows_progress(&self) -> bool {
+        self.connection.shows_progress()
     }
 
     pub(crate) fn from_flags(
@@ -125,7 +136,7 @@ impl Node {
         self.call_all(&requests)
     }
 
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, BackupError> {
+    pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, BackupError> {
         Ok(self.call_all(&[encode_command(words)])?.concat())
     }
 
@@ -144,7 +155,7 @@ impl Node {
         }
     }
 
-    pub(super) fn dump_libraries(&mut self) -> Result<Vec<u8>, BackupError> {
+    pub(crate) fn dump_libraries(&mut self) -> Result<Vec<u8>, BackupError> {
         let reply = self.call(&[b"FUNCTION", b"DUMP"])?;
         value::bulk(&reply).map(Vec::from).ok_or_else(|| BackupError::Malformed(self.name()))
     }

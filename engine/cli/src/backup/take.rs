@@ -105,6 +105,7 @@ impl<'a> Backup<'a> {
         node.dump_libraries()?;
         Ok(Self {
             deadline: Deadline::after(node.timeout),
+            progress: node.shows_progress().then(|| PieceProgress::start("reading", 0)),
             node,
             path,
             allows_deferred_ttls,
@@ -112,7 +113,6 @@ impl<'a> Backup<'a> {
             streams: Streams::default(),
             shards: BTreeMap::new(),
             opened_streams: BTreeMap::new(),
-            progress: Some(PieceProgress::start("reading", 0)),
             starts: SlotStarts::default(),
             overflow_counts: BTreeMap::new(),
             flushed: FlushedDatabases::default(),

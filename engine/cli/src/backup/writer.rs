@@ -106,6 +106,7 @@ impl SlotCopy {
 
 impl<W: Write> Output<W> {
     fn append(&mut self, bytes: &[u8]) -> io::Result<Extent> {
+        crate::write_guard::check(bytes.len())?;
         let extent = Extent::of(self.offset, bytes);
         self.offset += extent.bytes;
         self.file.write_all(bytes).map(|()| extent)

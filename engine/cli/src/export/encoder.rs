@@ -11,7 +11,6 @@ use piccolo_rdb::{Format, Writer};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{CollectionType, Element, Kind};
 
-use super::ExportFlags;
 use super::collection::Collection;
 use super::module::{is_too_deep_for_redis, read_document, read_filter};
 use super::replay::{Key, Value};
@@ -19,9 +18,23 @@ use super::report::{Droppable, Obstacle, Report};
 use super::spool::Spool;
 use super::stream::StreamEncoder;
 
+/// The server that will load the file, and what may be left out for it.
+pub(super) struct Target {
+    /// `None` is Redis 7.0 and every later server.
+    pub(super) format: Option<Format>,
+    pub(super) databases: u32,
+    pub(super) drop: Vec<Droppable>,
+}
+
+impl Target {
+    pub(super) fn format(&self) -> Format {
+        self.format.unwrap_or(Format::Redis7)
+    }
+}
+
 /// The file is useless once the report has a refusal, but the other keys are still checked.
 pub(super) struct Encoder<'a, W> {
-    flags: &'a ExportFlags,
+    target: &'a Target,
     directory: &'a Path,
     /// The time of the snapshot. What has expired by then is left out.
     now: UnixMillis,
@@ -31,14 +44,14 @@ pub(super) struct Encoder<'a, W> {
 
 impl<'a, W: Write> Encoder<'a, W> {
     pub(super) fn new(
-        flags: &'a ExportFlags,
+        target: &'a Target,
         directory: &'a Path,
         now: UnixMillis,
         mut libraries: &[Vec<u8>],
         sink: W,
     ) -> io::Result<Self> {
         let mut report = Report::default();
-        if flags.drop.contains(&Droppable::Functions) && !libraries.is_empty() {
+        if target.drop.contains(&Droppable::Functions) && !libraries.is_empty() {
             report.dropped.insert(Droppable::Functions, std::mem::take(&mut libraries).len());
         }
         report.library_count = libraries.len();
@@ -47,13 +60,13 @@ impl<'a, W: Write> Encoder<'a, W> {
                 report.refuse_library(code, line, Obstacle::LuauSyntax);
             }
             if let Some(line) = server_global_line(code)
-                && flags.format() != Format::Valkey9
+                && target.format() != Format::Valkey9
             {
                 report.refuse_library(code, line, Obstacle::ServerGlobal);
             }
         }
-        let out = Writer::new(sink, flags.format(), now.0 / 1000, libraries)?;
-        Ok(Self { flags, directory, now, out, report })
+        let out = Writer::new(sink, target.format(), now.0 / 1000, libraries)?;
+        Ok(Self { target, directory, now, out, report })
     }
 
     pub(super) fn add(&mut self, key: Key<'_>, value: Value<'_>) -> io::Result<()> {
@@ -69,6 +82,10 @@ impl<'a, W: Write> Encoder<'a, W> {
         }
     }
 
+    pub(super) fn has_refused(&self) -> bool {
+        !self.report.refused.is_empty()
+    }
+
     pub(super) fn finish(self) -> io::Result<Report> {
         self.out.finish().map(|()| self.report)
     }
@@ -79,7 +96,7 @@ impl<'a, W: Write> Encoder<'a, W> {
         }
         let mut length = Vec::new();
         encode::write_length(bytes.len() as u64, &mut length);
-        self.start_key(key, self.flags.format().type_code(None))?;
+        self.start_key(key, self.target.format().type_code(None))?;
         self.out.write_all(&length)?;
         self.out.write_all(bytes)
     }
@@ -97,7 +114,7 @@ impl<'a, W: Write> Encoder<'a, W> {
         if self.drops(Droppable::JsonType) {
             return self.add_string(key, &root.text(), false);
         }
-        if self.flags.format() != Format::Valkey9 && is_too_deep_for_redis(root) {
+        if self.target.format() != Format::Valkey9 && is_too_deep_for_redis(root) {
             self.report.refuse(key, Obstacle::DeepJson);
         }
         self.report.has_documents = true;
@@ -109,7 +126,7 @@ impl<'a, W: Write> Encoder<'a, W> {
         if self.drops(Droppable::BloomFilters) {
             return Ok(());
         }
-        if self.flags.format() == Format::Valkey9 {
+        if self.target.format() == Format::Valkey9 {
             self.report.refuse(key, Obstacle::BloomFilter);
             return Ok(());
         }
@@ -138,7 +155,7 @@ impl<'a, W: Write> Encoder<'a, W> {
             hash.start(count, &mut buffer).code
         } else {
             encode::write_length(count as u64, &mut buffer);
-            self.flags.format().type_code(Some(kind))
+            self.target.format().type_code(Some(kind))
         };
         self.start_key(key, code)?;
         collection.visit(self.now, |it, at| {
@@ -155,8 +172,8 @@ impl<'a, W: Write> Encoder<'a, W> {
         if self.drops(Droppable::FieldTtls) {
             return None;
         }
-        let hash = ExpiringHash::new(self.flags.format(), first..=last);
-        match (hash, self.flags.format()) {
+        let hash = ExpiringHash::new(self.target.format(), first..=last);
+        match (hash, self.target.format()) {
             (None, Format::Redis7) => self.report.refuse(key, Obstacle::FieldTtl),
             (None, _) => self.report.refuse(key, Obstacle::DistantFieldTtl),
             _ => {}
@@ -165,26 +182,26 @@ impl<'a, W: Write> Encoder<'a, W> {
     }
 
     fn add_stream(&mut self, key: Key<'_>, collection: &mut Collection<'_>) -> io::Result<()> {
-        let mut stream = StreamEncoder::new(self.flags.format(), self.directory);
+        let mut stream = StreamEncoder::new(self.target.format(), self.directory);
         collection.visit(self.now, |element, _| stream.add(element))?;
         // Ids that are dropped count as expired, so that they need no names.
-        let drops_ids = self.flags.drop.contains(&Droppable::IdempotentIds);
+        let drops_ids = self.target.drop.contains(&Droppable::IdempotentIds);
         let Ok(mut state) = stream.state(if drops_ids { UnixMillis(u64::MAX) } else { self.now })
         else {
             self.report.refuse(key, Obstacle::UnnamedIdempotentIds);
             return Ok(());
         };
         self.check_stream(key, &mut state);
-        if self.flags.format.is_none() && !stream.is_portable {
+        if self.target.format.is_none() && !stream.is_portable {
             self.report.refuse(key, Obstacle::UnportableString);
         }
-        self.report.needs_redis_7 |= self.flags.format() == Format::Redis7 && !stream.is_portable;
-        self.start_key(key, self.flags.format().type_code(Some(Kind::Stream)))?;
+        self.report.needs_redis_7 |= self.target.format() == Format::Redis7 && !stream.is_portable;
+        self.start_key(key, self.target.format().type_code(Some(Kind::Stream)))?;
         stream.write(&state, &mut self.out)
     }
 
     fn check_stream(&mut self, key: Key<'_>, state: &mut State) {
-        let format = self.flags.format();
+        let format = self.target.format();
         if state.has_idempotence() && self.drops(Droppable::IdempotentIds) {
             (state.idempotence, state.producers) = (Idempotence::default(), Vec::new());
         }
@@ -198,7 +215,7 @@ impl<'a, W: Write> Encoder<'a, W> {
     }
 
     fn start_key(&mut self, key: Key<'_>, code: u8) -> io::Result<()> {
-        if u32::from(key.database) >= self.flags.databases {
+        if u32::from(key.database) >= self.target.databases {
             self.report.refuse(key, Obstacle::Database);
         }
         self.report.key_count += 1;
@@ -208,7 +225,7 @@ impl<'a, W: Write> Encoder<'a, W> {
 
     /// Whether `--drop` names this. If so, counts one more key that loses it.
     fn drops(&mut self, what: Droppable) -> bool {
-        let is_named = self.flags.drop.contains(&what);
+        let is_named = self.target.drop.contains(&what);
         if is_named {
             *self.report.dropped.entry(what).or_default() += 1;
         }
@@ -227,24 +244,23 @@ fn write_element(kind: Kind, element: Element<'_>, to: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use clap::{Args as _, FromArgMatches as _};
     use piccolo_store::collection::Operation;
 
     use super::*;
 
     #[test]
     fn a_document_that_lacks_its_last_elements_is_refused() {
-        let command = ExportFlags::augment_args(clap::Command::new("export"));
-        let flags = ExportFlags::from_arg_matches(&command.get_matches_from(["", "file"])).unwrap();
+        let target = Target { format: None, databases: 16, drop: Vec::new() };
         let (directory, mut operations) = (std::env::temp_dir(), Vec::new());
         let elements = piccolo_json::Text::string(&"x".repeat(5000)).to_list();
         (0..3).for_each(|at| Operation::Insert(at, &elements[at]).write(&mut operations));
         let mut document = Collection::new(CollectionType::Json, &directory);
         document.apply(&operations).unwrap();
 
-        let mut encoder = Encoder::new(&flags, &directory, UnixMillis(0), &[], io::sink()).unwrap();
+        let mut encoder =
+            Encoder::new(&target, &directory, UnixMillis(0), &[], io::sink()).unwrap();
         let key = Key { database: 0, name: b"k", expires: None };
         encoder.add_document(key, &mut document).unwrap();
-        assert!(encoder.report.refusal(flags.format()).unwrap().contains("incomplete"));
+        assert!(encoder.report.refusal(target.format()).unwrap().contains("incomplete"));
     }
 }

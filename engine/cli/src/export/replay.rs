@@ -9,7 +9,8 @@ use piccolo_schema::time::UnixMillis;
 use piccolo_store::records::{self, Alter, Patch, Record};
 
 use super::collection::Collection;
-use super::renames::{self, Name, Renames};
+use super::renames::{self, FinalNames, Name, Renames};
+use super::repeats::Repeats;
 use super::sorter::Sorter;
 
 /// Receives whole encoded records.
@@ -32,17 +33,33 @@ pub(crate) enum Value<'a> {
 }
 
 /// Passes the slot's keys to `visit`, including expired ones. `read` supplies the records, twice.
-pub(crate) fn replay<'a>(
+pub(super) fn replay<'a>(
     directory: &'a Path,
+    repeats: Repeats,
     read: impl FnMut(RecordSink<'_>) -> io::Result<()>,
     visit: impl FnMut(Key<'_>, Value<'a>) -> io::Result<()>,
 ) -> io::Result<()> {
-    replay_selected(directory, |_, _| true, read, visit)
+    replay_with(directory, repeats, |_, _| true, read, visit)
 }
 
-/// As [`replay`], for the keys whose final database and name `is_selected` accepts.
+/// As [`replay`], in order, for the keys whose final database and name `is_selected` accepts.
 pub(crate) fn replay_selected<'a>(
     directory: &'a Path,
+    is_selected: impl Fn(u8, &[u8]) -> bool,
+    read: impl FnMut(RecordSink<'_>) -> io::Result<()>,
+    visit: impl FnMut(Key<'_>, Value<'a>) -> io::Result<()>,
+) -> io::Result<()> {
+    replay_with(directory, Repeats::default(), is_selected, read, visit)
+}
+
+pub(crate) fn malformed() -> io::Error {
+    let why = "a node sent a record that cannot be applied: use the nodes' version of piccolo";
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+fn replay_with<'a>(
+    directory: &'a Path,
+    mut repeats: Repeats,
     is_selected: impl Fn(u8, &[u8]) -> bool,
     mut read: impl FnMut(RecordSink<'_>) -> io::Result<()>,
     mut visit: impl FnMut(Key<'_>, Value<'a>) -> io::Result<()>,
@@ -51,8 +68,25 @@ pub(crate) fn replay_selected<'a>(
         Some(value) => visit(Key { database: name[0], name: &name[1..], expires }, value),
         None => Ok(()),
     };
+    let (final_names, mut sorter) = (survey(&mut read, &mut repeats)?, Sorter::new(directory));
+    visit_records(&mut read, |number, database, record, encoded| {
+        let (name, is_single) = match (record, record.key()) {
+            (Record::Rename(it), _) => (renames::name(it.database, it.target), false),
+            (_, Some(key)) => (renames::name(database, key), repeats.is_single(database, key)),
+            (_, None) => return Ok(()),
+        };
+        match final_names.of(number, &name).filter(|it| is_selected(it[0], &it[1..])) {
+            None => Ok(()),
+            Some(_) if is_single => {
+                let mut single = CurrentKey { name, value: None, expires: None };
+                single.apply(record, directory)?;
+                finish(single)
+            }
+            Some(name) => sorter.push(name, encoded),
+        }
+    })?;
     let mut current = CurrentKey::default();
-    sort_by_final_name(directory, is_selected, &mut read)?.visit(|name, mut encoded| {
+    sorter.visit(|name, mut encoded| {
         if name != current.name {
             finish(std::mem::take(&mut current))?;
             current.name = name.to_vec();
@@ -62,32 +96,23 @@ pub(crate) fn replay_selected<'a>(
     finish(current)
 }
 
-pub(crate) fn malformed() -> io::Error {
-    let why = "a node sent a record that cannot be applied: use the nodes' version of piccolo";
-    io::Error::new(io::ErrorKind::InvalidData, why)
-}
-
-fn sort_by_final_name<'a>(
-    directory: &'a Path,
-    is_selected: impl Fn(u8, &[u8]) -> bool,
+/// The first pass: follows the renames, and counts the records that name each key.
+fn survey(
     read: &mut impl FnMut(RecordSink<'_>) -> io::Result<()>,
-) -> io::Result<Sorter<'a>> {
+    repeats: &mut Repeats,
+) -> io::Result<FinalNames> {
     let mut renames = Renames::default();
     visit_records(read, |number, database, record, _| {
         renames.observe(number, database, record);
+        if let Record::Rename(it) = record {
+            repeats.add(database, it.key);
+            repeats.add(it.database, it.target);
+        } else if let Some(key) = record.key() {
+            repeats.add(database, key);
+        }
         Ok(())
     })?;
-    let (final_names, mut sorter) = (renames.resolve(), Sorter::new(directory));
-    visit_records(read, |number, database, record, encoded| {
-        let name = match (record, record.key()) {
-            (Record::Rename(it), _) => renames::name(it.database, it.target),
-            (_, Some(key)) => renames::name(database, key),
-            (_, None) => return Ok(()),
-        };
-        let name = final_names.of(number, &name).filter(|it| is_selected(it[0], &it[1..]));
-        name.map_or(Ok(()), |name| sorter.push(name, encoded))
-    })?;
-    Ok(sorter)
+    Ok(renames.resolve())
 }
 
 /// Passes each record to `visit` with its number, its database and its encoding.

@@ -103,10 +103,14 @@ pub(super) struct Report {
     pub(super) has_documents: bool,
     pub(super) has_filters: bool,
     /// The number of keys or libraries with each obstacle, and the first of them.
-    refused: BTreeMap<Obstacle, (usize, String)>,
+    pub(super) refused: BTreeMap<Obstacle, (usize, String)>,
 }
 
 impl Report {
+    pub(super) fn keys(&self) -> String {
+        count_phrase(self.key_count, "key", "keys")
+    }
+
     pub(super) fn refuse(&mut self, key: Key<'_>, obstacle: Obstacle) {
         let name = key.name[..key.name.len().min(QUOTED_KEY_BYTES_MAX)].escape_ascii();
         let first = || (0, format!("\"{name}\" in database {}", key.database));

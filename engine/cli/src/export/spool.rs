@@ -31,6 +31,7 @@ impl<'a> Spool<'a> {
             self.tail.extend_from_slice(bytes);
             return Ok(());
         }
+        crate::write_guard::check(self.tail.len() + bytes.len())?;
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(crate::temporary::file(self.directory)?),

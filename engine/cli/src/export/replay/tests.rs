@@ -20,10 +20,11 @@ type Contents = BTreeMap<(u8, Vec<u8>), (Option<CollectionType>, Option<UnixMill
 
 #[test]
 fn any_records_give_the_keys_that_a_replica_has() {
-    for seed in 0..60 {
+    for seed in 0..300 {
         let mut random = Random(Xoshiro256PlusPlus::seed_from_u64(seed));
         let (mut tables, mut records) = (Tables::new(), Vec::new());
-        for _ in 0..400 {
+        // In a short history, some keys have only one record.
+        for _ in 0..if seed < 60 { 400 } else { 12 } {
             let encoded = random.record();
             let (database, record) = take_record(&mut &encoded[..]).unwrap();
             if apply_one(&mut tables, HASHER, database, &record, &Lender::default()).is_ok() {
@@ -59,7 +60,8 @@ fn replayed(records: &[u8]) -> Contents {
         assert!(items.is_empty() || contents.insert(name, (kind, key.expires, items)).is_none());
         Ok(())
     };
-    replay(&std::env::temp_dir(), |sink| sink(records), add).unwrap();
+    replay(&std::env::temp_dir(), Repeats::for_records(1 << 16), |sink| sink(records), add)
+        .unwrap();
     contents
 }
 

@@ -64,6 +64,11 @@ impl RetryingConnection {
         }
     }
 
+    /// In a node, standard error belongs to the log.
+    pub(crate) fn shows_progress(&self) -> bool {
+        self.address.connector.is_none()
+    }
+
     pub(crate) fn database(&self) -> u64 {
         self.address.database.unwrap_or(0)
     }
@@ -122,7 +127,7 @@ impl RetryingConnection {
             if deadline.remaining().is_none() || interrupt::is_requested() {
                 return Err(ImportError::GaveUp(self.address.to_string(), reason, seconds));
             }
-            if !std::mem::replace(&mut has_printed, true) {
+            if self.shows_progress() && !std::mem::replace(&mut has_printed, true) {
                 print_line(&format!("waiting up to {seconds} s for {}: {reason}", self.address));
             }
             pause(RETRY_INTERVAL);

@@ -107,7 +107,7 @@ impl Info {
     }
 
     /// The number of writes since `earlier`, if the server's counter is reliable. A snapshot resets
-    /// that counter, a replica's full sync bypasses it, and Piccolo has none.
+    /// that counter, a replica's full sync bypasses it, and a Piccolo cluster has none.
     pub(crate) fn writes_since(&self, earlier: &Self) -> Option<u64> {
         let changes = |info: &Self| info.field("rdb_changes_since_last_save")?.parse::<u64>().ok();
         let saves = ["rdb_saves", "rdb_last_save_time"];
