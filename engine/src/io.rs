@@ -10,6 +10,7 @@
 
 mod admin_token;
 pub(crate) mod cgroup;
+mod client_thread;
 mod clock;
 mod cluster_keys;
 mod data_directory;
@@ -20,6 +21,7 @@ mod handoff;
 mod listeners;
 mod pin;
 mod pod;
+mod rdb_threads;
 mod reactor;
 mod redis_directory;
 mod shard_factory;
@@ -63,6 +65,7 @@ use data_directory::DataDirectory;
 use fd_budget::FdBudget;
 use listeners::Sockets;
 use pod::Pod;
+use rdb_threads::{Downloader, RdbContext, Saver};
 use reactor::{Reactor, ReactorResources};
 use redis_directory::PendingLoad;
 use shard_factory::{ShardFactory, Threads};
@@ -249,7 +252,9 @@ impl Startup {
             tls: &tls,
             clock,
         };
-        let Threads { shards: workers, queues, pinning, wal } =
+        let (directory, shards) = (self.directory.as_ref(), shard_counters.clone());
+        let rdb = RdbContext::new(config, directory, shards, self.waker.clone(), clock.now());
+        let Threads { shards: workers, queues, pinning, wal, redis_settings } =
             factory.start(self.directory, &self.waker, &admin.requests)?;
         let exposure = Exposure::of(config);
         let mut node = new_node(config, &exposure, me, keys, wal.as_ref(), clock.now())?;
@@ -280,6 +285,8 @@ impl Startup {
             pinning,
             wal,
             dump_load: dump_load.transpose().map_err(ServeError::System)?,
+            saver: redis_settings.and_then(|settings| Saver::new(rdb.clone(), settings)),
+            downloader: Downloader::new(rdb),
             pod: pod.transpose().map_err(ServeError::System)?,
         };
         Ok((Reactor::new(config, node, resources).map_err(ServeError::System)?, workers))
@@ -312,7 +319,7 @@ fn run_until_exit(
         drop(worker.join());
     }
     wal.map_or(Ok(()), WalThread::finish)?;
-    result
+    result.inspect(|()| reactor.on_exit())
 }
 
 /// Makes a panic in any thread abort the process: a shard that lost a sibling would give wrong

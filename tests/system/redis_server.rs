@@ -161,21 +161,6 @@ fn an_import_selects_only_the_databases_that_each_side_has() {
 }
 
 #[test]
-fn each_save_looks_for_an_rdb_file() {
-    let server = Server::new("redis-server-late-dump");
-    let dump = server.folder.join("dump.rdb");
-    server.with("server", "", |client| {
-        assert_eq!(client.call(&["SAVE"]), Reply::ok());
-        fs::File::create(&dump).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
-        assert!(client.call(&["SAVE"]).error().unwrap().contains("never updates"));
-        assert_eq!(client.call(&["LASTSAVE"]), Reply::Integer(0));
-        fs::remove_file(&dump).unwrap();
-        assert_eq!(client.call(&["SAVE"]), Reply::ok());
-        assert_ne!(client.call(&["LASTSAVE"]), Reply::Integer(0));
-    });
-}
-
-#[test]
 fn info_reports_the_latest_save_with_and_without_persistence() {
     let server = Server::new("redis-server-info");
     let report = |client: &mut Client| {
@@ -183,7 +168,7 @@ fn info_reports_the_latest_save_with_and_without_persistence() {
         ["rdb_saves:", "rdb_last_bgsave_status:", "rdb_last_bgsave_time_sec:"]
             .map(|name| info.lines().find_map(|it| it.strip_prefix(name)).expect(name).to_owned())
     };
-    server.with("off", "save ''", |client| {
+    server.with("off", "save ''\ndbfilename ''", |client| {
         assert_eq!(report(client), ["0", "ok", "-1"]);
         assert!(client.call(&["BGSAVE"]).error().is_some());
         assert_eq!(report(client), ["0", "err", "-1"]);

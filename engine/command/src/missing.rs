@@ -37,7 +37,7 @@ pub(super) const ABSENT: &[Absent] = &[
     },
     Absent { names: "xidmprecord", hint: "Redis uses it only to replay its own AOF: use XADD" },
     Absent {
-        names: "psync replconf sync",
+        names: "psync",
         hint: "Nodes do not use Redis' replication protocol: copy the data with `piccolo \
             backup`, or as an RDB file with `piccolo export`",
     },

@@ -18,12 +18,22 @@ pub(crate) const ROWS: &[Row] = commands! {
     "save" 1 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "1.0.0" Server(Save),
         "Fsync the write-ahead log of every live node",
         requires: EXTENDED_COMMANDS,
-        note: "Writes no RDB file. See \
+        note: "Only `piccolo redis-server` also writes an RDB file. See \
             [persistence](../operations/persistence.md#save-and-bgsave).";
     "bgsave" -1 [ADMIN NOSCRIPT NOQUEUE] (0 0 0) Server "1.0.0" Server(BgSave),
         "Fsync the write-ahead log of every live node",
         requires: EXTENDED_COMMANDS,
         note: "Like `SAVE`, it replies after the fsync.";
+    "sync" 1 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "1.0.0" Server(ServerCommand::Sync),
+        "Send an RDB file of the whole cluster",
+        requires: BACKUPS,
+        note: "Only for [`redis-cli --rdb`](../operations/migration.md#fetching-an-rdb-file), \
+            not for replicas. Needs read access to all keys.";
+    "replconf" -1 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "3.0.0"
+        Server(ServerCommand::ReplConf),
+        "Choose what SYNC sends",
+        allows_busy: true,
+        note: "Only the options that `redis-cli --rdb` and `--functions-rdb` send.";
     "bgrewriteaof" 1 [ADMIN NOSCRIPT] (0 0 0) Server "1.0.0" Server(BgRewriteAof),
         "Start a rewrite of this node's write-ahead log",
         note: "Refused without `--data-dir`.";
@@ -85,4 +95,8 @@ pub enum ServerCommand {
     PiccoloRestore,
     #[doc(hidden)]
     ReplicaOf,
+    #[doc(hidden)]
+    Sync,
+    #[doc(hidden)]
+    ReplConf,
 }

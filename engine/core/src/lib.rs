@@ -8,6 +8,7 @@
 //! * `cache`: with `--cache`, the nodes that may hold slots, and their leases.
 //! * [`cluster_time`]: the time that shards use in place of a wrong system clock.
 //! * [`users`]: the ACL users, which all nodes replicate.
+//! * `rdb`: the requests for RDB files, which other threads write.
 //! * [`stats`]: the counters that shards publish.
 //! * `simulation`: the counters and thresholds with which the simulator reaches every path.
 //! * [`admin_status`]: builds the status that the admin API shows.
@@ -26,6 +27,8 @@ mod leadership;
 pub mod lease_grants;
 pub mod node;
 mod quorum;
+#[doc(hidden)]
+pub mod rdb;
 mod register;
 pub mod shard;
 #[doc(hidden)]

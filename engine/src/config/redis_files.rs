@@ -4,6 +4,8 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use piccolo_cli::export::in_process::Choices;
+
 /// Opens a connection to a shard of this process, which may run every command.
 pub(crate) type ShardConnector = Box<dyn Fn() -> io::Result<UnixStream> + Send + Sync>;
 
@@ -19,6 +21,9 @@ pub(crate) struct RedisFiles {
     pub(crate) dbfilename: PathBuf,
     pub(crate) appenddirname: PathBuf,
     pub(crate) appendfilename: PathBuf,
+    pub(crate) is_append_only: bool,
+    /// How the RDB file is written.
+    pub(crate) choices: Choices,
     /// `port`, or else `tls-port`. It tells apart the servers that share `dir` and `dbfilename`.
     pub(crate) port: u16,
     /// Further names and values for CONFIG GET.

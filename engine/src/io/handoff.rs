@@ -33,7 +33,7 @@ const ROUTE_UPDATE_QUEUE_CAPACITY: usize = 256;
 pub(super) enum ReactorToShardMessage {
     /// A newly accepted connection, with its remote address.
     Accepted(TcpStream, SocketAddr, ConnectionKind),
-    /// A connection of the thread that loads an RDB file.
+    /// A connection of a thread that loads or writes an RDB file.
     Loader(TcpStream),
     /// News or an order from the node's state machine, which every shard gets.
     Control(Control),

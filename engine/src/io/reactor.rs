@@ -29,8 +29,9 @@ use super::handoff::{ReactorQueues, ReactorToShardMessage as Message};
 use super::listeners::{LISTENERS_MAX, Sockets};
 use super::pin::AutoPinning;
 use super::pod::PodThread;
+use super::rdb_threads::{Downloader, Saver};
 use super::redis_directory::DumpLoad;
-use super::signals::Signals;
+use super::signals::{Signals, StopSignal};
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
 use crate::admin::requests::Request;
@@ -66,6 +67,9 @@ pub(super) struct Reactor {
     acceptor: Acceptor,
     /// While an RDB file is loaded, clients wait in the listeners' backlogs.
     dump_load: Option<DumpLoad>,
+    /// `None` unless the node keeps an RDB file.
+    saver: Option<Saver>,
+    downloader: Downloader,
     /// Connections wait until then, or until the node has entered its cluster.
     accepts_from: Moment,
     /// Whether the WAL was being replayed at the node's last tick.
@@ -118,6 +122,8 @@ pub(super) struct ReactorResources {
     pub(super) pinning: AutoPinning,
     pub(super) wal: Option<WalThread>,
     pub(super) dump_load: Option<DumpLoad>,
+    pub(super) saver: Option<Saver>,
+    pub(super) downloader: Downloader,
     pub(super) pod: Option<PodThread>,
 }
 
@@ -174,6 +180,8 @@ impl Reactor {
             pinning: with.pinning,
             wal: with.wal,
             dump_load: with.dump_load,
+            saver: with.saver,
+            downloader: with.downloader,
             pod: with.pod,
         })
     }
@@ -195,6 +203,7 @@ impl Reactor {
                 self.acceptor.accept(now, &self.shutdown, &mut self.shards);
             }
             self.receive_from_other_threads(now);
+            self.poll_rdb_threads(system);
             let is_status_wanted = self.status_publisher.view.take_demand();
             if self.node.is_poll_due(now) {
                 self.tick(now);
@@ -215,7 +224,7 @@ impl Reactor {
                 was_ready = true;
                 report(Progress::Ready);
             }
-            if !was_stopping && (self.shutdown.is_requested() || self.shutdown.is_exiting()) {
+            if !was_stopping && self.is_stopping() {
                 was_stopping = true;
                 report(Progress::Stopping);
             }
@@ -233,6 +242,11 @@ impl Reactor {
         self.wal.take()
     }
 
+    /// Must be called after a clean stop, once the WAL is closed.
+    pub(super) fn on_exit(&self) {
+        self.saver.iter().filter(|_| self.dump_load.is_none()).for_each(Saver::on_exit);
+    }
+
     fn may_accept(&self, now: Moment) -> bool {
         self.dump_load.is_none() && (now >= self.accepts_from || self.node.cluster().is_some())
     }
@@ -243,8 +257,31 @@ impl Reactor {
         if let Some(outcome) = load.and_then(|load| load.poll(&mut self.shards)) {
             outcome?;
             self.dump_load = None;
+            self.saver.iter().for_each(Saver::on_loaded);
         }
         Ok(())
+    }
+
+    fn poll_rdb_threads(&mut self, now: Now) {
+        self.downloader.poll(&mut self.shards);
+        if self.has_all_keys()
+            && self.saver.as_mut().is_some_and(|saver| saver.poll(now, &mut self.shards))
+            && !self.shutdown.is_requested()
+        {
+            self.stop(now.moment);
+        }
+    }
+
+    fn has_all_keys(&self) -> bool {
+        self.dump_load.is_none()
+            && !is_replaying(self.wal.as_ref())
+            && self.node.cluster().is_some()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.shutdown.is_requested()
+            || self.shutdown.is_exiting()
+            || self.saver.as_ref().is_some_and(Saver::is_stopping)
     }
 
     fn is_ready(&self, now: Moment) -> bool {
@@ -288,11 +325,10 @@ impl Reactor {
                     }
                 }
                 STOP_SIGNAL_TOKEN => {
-                    if self.signals.stops() > 0 && self.shutdown.on_signal(now) {
-                        match &self.pod {
-                            Some(pod) => pod.on_stop_signal(),
-                            None => self.stop(now),
-                        }
+                    if let Some(signal) = self.signals.take_stop()
+                        && self.shutdown.on_signal(now)
+                    {
+                        self.on_stop_signal(now, signal);
                     }
                 }
                 SIGHUP_TOKEN => {
@@ -453,11 +489,22 @@ impl Reactor {
         self.node.leave(now, false);
     }
 
+    fn on_stop_signal(&mut self, now: Moment, signal: StopSignal) {
+        match (&self.pod, &self.saver) {
+            (Some(pod), _) => pod.on_stop_signal(),
+            (_, Some(saver)) if self.has_all_keys() && saver.saves_for(signal) => {
+                self.abort_long_scripts()
+            }
+            _ => self.stop(now),
+        }
+    }
+
     /// Stops on the assumption that the node will be restarted: within `--drain`, even during a
     /// leave. A second call, or `--drain 0`, stops at once.
     fn stop(&mut self, now: Moment) {
         self.abort_long_scripts();
         self.admin_requests.on_stop();
+        self.saver.iter().for_each(Saver::close);
         let was_leaving = self.node.leaving();
         if !self.shutdown.is_requested() {
             self.node.leave(now, true);

@@ -1,33 +1,35 @@
 //! Takes over the `dir` of a Redis: chooses the data directory, and decides whether to load the RDB
-//! file. Redis' own files are only read.
-//!
-//! The file's fingerprint is written to [`LOADING_FILE_NAME`] before the first key, and renamed to
-//! [`LOADED_FILE_NAME`] once all keys are durable. Clients are accepted only after that, so a
-//! directory with the first name has no client's write, and can be erased.
+//! file, by the [`markers`] that loads and saves leave there.
 
 mod dump;
 mod error;
 mod load;
+mod markers;
+mod save;
+mod staged;
 
 use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use piccolo_cli::export::in_process::verify;
 use piccolo_core::shard::RedisSettings;
 
 use self::dump::Dump;
 pub(super) use self::error::RedisDirectoryError;
 use self::error::at;
 pub(super) use self::load::{DumpLoad, PendingLoad};
+use self::markers::{LOADED, LOADING, Markers, SAVED};
+pub(super) use self::save::DumpFile;
+pub(super) use self::staged::StagedFile;
+use super::clock::wall_time;
 use super::data_directory::DataDirectory;
 use super::error::NodeError;
 use super::pod::volume::erase_directory;
 use super::wal_fsync::sync_directory;
 use crate::config::{Config, DumpLoader, RedisFiles, ServeConfig};
 
-const LOADING_FILE_NAME: &str = "rdb.loading";
-const LOADED_FILE_NAME: &str = "rdb.loaded";
 /// Has the port of the last node that locked the directory.
 const PORT_FILE_NAME: &str = "port";
 
@@ -40,21 +42,33 @@ pub(super) fn open(
         config.disk.as_ref().map_or(Ok(()), |disk| check_without_loader(&disk.path))?;
         return Ok((DataDirectory::open(config)?, None));
     };
-    if let Some(aof) = find_append_only_file(files)? {
+    let path = config.disk.as_ref().map_or_else(|| files.data_directory(), |it| it.path.clone());
+    let own_aof = find_own_aof(files, Markers(&path));
+    if let Some(aof) = find_append_only_file(files, own_aof.as_deref())? {
         return Err(RedisDirectoryError::AppendOnly(aof).into());
     }
-    let dump = if files.dbfilename.as_os_str().is_empty() {
-        None
-    } else {
-        Dump::find(&files.dump()).map_err(at(&files.dump()))?
-    };
+    let opened = open_in_dir(config, files, loader)?;
+    // It is out of date after the first write.
+    own_aof.map_or(Ok(()), |aof| fs::remove_file(&aof).map_err(at(&aof)))?;
+    Ok(opened)
+}
+
+fn open_in_dir(
+    config: &mut Config,
+    files: &RedisFiles,
+    loader: DumpLoader,
+) -> Result<(Option<DataDirectory>, Option<PendingLoad>), NodeError> {
     let Some(disk) = &mut config.disk else {
+        let dump = find_dump(files)?;
         check_unused_directory(files.data_directory(), dump.as_ref())?;
         let load = dump.map(|dump| PendingLoad { dump: dump.path, directory: None, loader });
         return Ok((DataDirectory::open(config)?, load));
     };
-    let _startup_lock = lock_out_starting_nodes(&disk.path)
-        .map_err(|error| RedisDirectoryError::NoDataDirectory(disk.path.clone(), error))?;
+    let lock = |path: &Path| {
+        lock_out_starting_nodes(path)
+            .map_err(|error| RedisDirectoryError::NoDataDirectory(path.to_owned(), error))
+    };
+    let _startup_lock = lock(&disk.path)?;
     let (usual, of_port) = (files.usual_data_directory(), files.data_directory_of_port());
     if disk.path == usual && port_of_running_node(&usual).is_some_and(|port| port != files.port) {
         disk.path.clone_from(&of_port);
@@ -62,15 +76,31 @@ pub(super) fn open(
     // At every start, because the keys that the operator expects may be in the usual directory.
     if disk.path == of_port {
         tracing::warn!(
-            "this server keeps separate data in {}, because one on another port was using {}: give \
-             each server its own `dir` or `dbfilename`",
+            "this server keeps separate data in {}, and saves no RDB file, because one on another \
+             port was using {}: give each server its own `dir` or `dbfilename`",
             of_port.display(),
             usual.display()
         );
     }
     let path = disk.path.clone();
     erase_partial_load(&path)?;
-    let directory = DataDirectory::open(config)?.expect("the node has a disk");
+    let mut directory = DataDirectory::open(config)?.expect("the node has a disk");
+    // Only now, because the process that had the directory may have been saving.
+    let mut dump = find_dump(files)?;
+    let _new_startup_lock = if let Some(dump) =
+        dump.as_ref().filter(|_| path == usual && !files.is_append_only)
+        && set_aside_for(dump, &path)?
+    {
+        let locked = lock(&path)?;
+        directory = DataDirectory::open(config)?.expect("the node has a disk");
+        Some(locked)
+    } else {
+        None
+    };
+    // The other server's saves are none of this one's data.
+    dump.take_if(|it| {
+        path == of_port && Markers(&usual).has(SAVED, &it.fingerprint).unwrap_or(false)
+    });
     // A node must also start on a full disk. Without the file, others wait for this directory.
     drop(fs::write(path.join(PORT_FILE_NAME), files.port.to_string()));
     let load = plan_load(dump, loader, &directory)?;
@@ -83,7 +113,7 @@ fn check_without_loader(path: &Path) -> Result<(), RedisDirectoryError> {
         return Err(RedisDirectoryError::PartialLoad(path.to_owned()));
     }
     if let Some(dump) = dump_beside(path) {
-        let advice = if path.join(LOADED_FILE_NAME).exists() {
+        let advice = if path.join(LOADED).exists() {
             "is out of date: move it away, and use `piccolo backup`"
         } else {
             "is not loaded: use `piccolo import` to load its keys"
@@ -100,16 +130,18 @@ fn dump_beside(directory: &Path) -> Option<PathBuf> {
 }
 
 /// A node without persistence must not serve an RDB file whose keys have since changed in
-/// `directory`.
+/// `directory`, unless that belongs to another running server.
 fn check_unused_directory(
     directory: PathBuf,
     dump: Option<&Dump>,
 ) -> Result<(), RedisDirectoryError> {
-    if let Some(Dump { path, fingerprint }) = dump {
-        let loaded = directory.join(LOADED_FILE_NAME);
-        if if_exists(fs::read(&loaded)).map_err(at(&loaded))?.as_ref() == Some(fingerprint) {
-            return Err(RedisDirectoryError::StaleDump { dump: path.clone(), directory });
-        }
+    let markers = Markers(&directory);
+    if let Some(dump) = dump
+        && markers.know(dump).map_err(at(&directory))?
+        && !markers.is_final()
+        && port_of_running_node(&directory).is_none()
+    {
+        return Err(RedisDirectoryError::StaleDump { dump: dump.path.clone(), directory });
     }
     if directory.exists() {
         tracing::warn!(
@@ -137,7 +169,7 @@ pub(super) fn erase_partial_load(path: &Path) -> Result<(), RedisDirectoryError>
 pub(super) fn settings(config: &ServeConfig) -> Option<RedisSettings> {
     let Some((files, _)) = &config.redis_files else {
         // Scripts that copy the RDB file after SAVE may outlive the switch to `piccolo serve`.
-        let disk = config.disk.as_ref().filter(|it| it.path.join(LOADED_FILE_NAME).exists())?;
+        let disk = config.disk.as_ref().filter(|it| it.path.join(LOADED).exists())?;
         let dump = dump_beside(&disk.path)?;
         return Some(RedisSettings::new(None, dump, dump::modified_unix_seconds));
     };
@@ -148,14 +180,51 @@ pub(super) fn settings(config: &ServeConfig) -> Option<RedisSettings> {
 }
 
 fn has_partial_load(path: &Path) -> bool {
-    path.join(LOADING_FILE_NAME).exists()
+    path.join(LOADING).exists()
+}
+
+fn find_dump(files: &RedisFiles) -> Result<Option<Dump>, RedisDirectoryError> {
+    if files.dbfilename.as_os_str().is_empty() {
+        return Ok(None);
+    }
+    Dump::find(&files.dump()).map_err(at(&files.dump()))
+}
+
+/// The link from [`DumpFile::link_as_aof`]. Copying a backup over the RDB file changes it too.
+fn find_own_aof(files: &RedisFiles, markers: Markers<'_>) -> Option<PathBuf> {
+    let aof = Dump::find(&files.dir.join(&files.appendfilename)).ok()??;
+    let inode = |path: &Path| path.symlink_metadata().ok().map(|it| it.ino());
+    let is_link = markers.exists(SAVED) && inode(&aof.path) == inode(&files.dump());
+    (is_link || markers.has(SAVED, &aof.fingerprint).ok()?).then_some(aof.path)
+}
+
+/// Renames the data directory if `dump` has replaced a file with all of its data: Redis has run
+/// since, or the operator restores a backup. Returns whether it did.
+fn set_aside_for(dump: &Dump, directory: &Path) -> Result<bool, RedisDirectoryError> {
+    let markers = Markers(directory);
+    if markers.know(dump).map_err(at(directory))? || !markers.is_final() {
+        return Ok(false);
+    }
+    verify(&dump.path).map_err(|why| RedisDirectoryError::DamagedDump(dump.path.clone(), why))?;
+    let kept = directory.with_added_extension(format!("replaced-{}", wall_time().as_millis()));
+    fs::rename(directory, &kept).map_err(at(directory))?;
+    tracing::warn!(
+        "{} has changed since the last stop, and is loaded. The earlier data is kept in {}: delete \
+         that when you no longer need it",
+        dump.path.display(),
+        kept.display()
+    );
+    Ok(true)
 }
 
 /// The AOF of Redis 6, or the directory with that of a later version, unless it is empty.
-fn find_append_only_file(files: &RedisFiles) -> Result<Option<PathBuf>, RedisDirectoryError> {
+fn find_append_only_file(
+    files: &RedisFiles,
+    own: Option<&Path>,
+) -> Result<Option<PathBuf>, RedisDirectoryError> {
     let has_data = |path: &Path| path.metadata().is_ok_and(|it| it.len() > 0);
     let single = files.dir.join(&files.appendfilename);
-    if has_data(&single) {
+    if has_data(&single) && own != Some(&single) {
         return Ok(Some(single));
     }
     let directory = files.dir.join(&files.appenddirname);
@@ -190,42 +259,44 @@ fn port_of_running_node(path: &Path) -> Option<u16> {
     port.filter(|_| matches!(attempt, Err(TryLockError::WouldBlock)))
 }
 
-/// Marks a new directory for the load. Any other must have started from this very `dump`.
+/// Marks a new directory for the load. Any other must have loaded or saved this very `dump`.
 fn plan_load(
     dump: Option<Dump>,
     loader: DumpLoader,
     DataDirectory { settings, wal_loader, skips_wal_fsyncs, .. }: &DataDirectory,
 ) -> Result<Option<PendingLoad>, RedisDirectoryError> {
     let directory = settings.path.clone();
-    let [loading, loaded] = [LOADING_FILE_NAME, LOADED_FILE_NAME].map(|it| directory.join(it));
-    let Some(Dump { path: dump, fingerprint }) = dump else {
+    let (markers, loading) = (Markers(&directory), directory.join(LOADING));
+    let Some(dump) = dump else {
         if if_exists(fs::remove_file(&loading)).map_err(at(&loading))?.is_some() {
             sync_directory(&directory).map_err(at(&directory))?;
         }
+        if markers.exists(SAVED) {
+            let shown = directory.display();
+            tracing::warn!(
+                "the RDB file is gone, but {shown} has the keys: delete it to start empty"
+            );
+        }
         return Ok(None);
     };
-    let is_new = wal_loader.reader.bytes() == 0 && !wal_loader.roster().cluster.is_some();
-    match if_exists(fs::read(&loaded)).map_err(at(&loaded))? {
-        Some(known) if known == fingerprint => {
-            tracing::info!("{} is out of date, and is not loaded again", dump.display());
-            Ok(None)
+    if markers.know(&dump).map_err(at(&directory))? {
+        if !markers.is_final() {
+            tracing::warn!(
+                "{} is not loaded again, because {} may have later writes: to go back to the \
+                 file, stop the server with SHUTDOWN NOSAVE, and move that directory away",
+                dump.path.display(),
+                directory.display()
+            );
         }
-        None if is_new => {
-            let mark = || {
-                let mut file = File::create(&loading)?;
-                file.write_all(&fingerprint)?;
-                piccolo_os::sync_all(&file)?;
-                sync_directory(&directory)
-            };
-            mark().map_err(at(&loading))?;
-            Ok(Some(PendingLoad {
-                dump,
-                directory: Some((directory, skips_wal_fsyncs.clone())),
-                loader,
-            }))
-        }
-        _ => Err(RedisDirectoryError::OtherDump { dump, directory }),
+        return Ok(None);
     }
+    let is_new = wal_loader.reader.bytes() == 0 && !wal_loader.roster().cluster.is_some();
+    if !is_new || markers.exists(LOADED) {
+        return Err(RedisDirectoryError::OtherDump { dump: dump.path, directory });
+    }
+    markers.set(LOADING, &dump.fingerprint).map_err(at(&loading))?;
+    let directory = Some((directory, skips_wal_fsyncs.clone()));
+    Ok(Some(PendingLoad { dump: dump.path, directory, loader }))
 }
 
 fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {

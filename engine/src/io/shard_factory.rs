@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use piccolo_admin_api::verdict::TWO_REPLICAS_WARNING;
 use piccolo_core::node::Persistence;
 use piccolo_core::shard::{
-    ListenerSettings, ScriptTime, Shard, ShardBuilder, ShardConfig, SharedCounters,
+    ListenerSettings, RedisSettings, ScriptTime, Shard, ShardBuilder, ShardConfig, SharedCounters,
 };
 use piccolo_gossip::Keys;
 use piccolo_resp::parse::Limits;
@@ -49,6 +49,7 @@ pub(super) struct Threads {
     pub(super) queues: ReactorQueues,
     pub(super) pinning: AutoPinning,
     pub(super) wal: Option<WalThread>,
+    pub(super) redis_settings: Option<RedisSettings>,
 }
 
 impl ShardFactory<'_> {
@@ -207,6 +208,6 @@ impl ShardFactory<'_> {
         }
         let thread_ids = tid_receiver.iter().take(shards.into()).flatten().collect();
         let pinning = AutoPinning::new(&config.pin, thread_ids);
-        Ok(Threads { shards: threads, queues, pinning, wal })
+        Ok(Threads { shards: threads, queues, pinning, wal, redis_settings })
     }
 }

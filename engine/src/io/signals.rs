@@ -3,16 +3,25 @@
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream as StdUnixStream;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use mio::net::UnixStream;
 use mio::{Interest, Registry, Token};
 use signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2, SIGXFSZ};
+
+/// A signal that stops the node.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum StopSignal {
+    Terminate,
+    Interrupt,
+}
 
 /// The signals that a node handles.
 #[derive(Debug)]
 pub(super) struct Signals {
     /// Receives one byte for each SIGTERM or SIGINT.
     stops: UnixStream,
+    was_interrupted: Arc<AtomicBool>,
     sighup_pipe: UnixStream,
 }
 
@@ -25,15 +34,24 @@ impl Signals {
         for signal in [SIGUSR1, SIGUSR2, SIGALRM] {
             signal_hook::flag::register(signal, Arc::default())?;
         }
+        let was_interrupted = Arc::default();
+        signal_hook::flag::register(SIGINT, Arc::clone(&was_interrupted))?;
         Ok(Self {
+            was_interrupted,
             stops: watch(&[SIGTERM, SIGINT], registry, stops)?,
             sighup_pipe: watch(&[SIGHUP], registry, hangups)?,
         })
     }
 
-    /// The number of stop signals since the last call.
-    pub(super) fn stops(&mut self) -> usize {
-        drain_and_count(&mut self.stops)
+    /// A stop signal since the last call.
+    pub(super) fn take_stop(&mut self) -> Option<StopSignal> {
+        (drain_and_count(&mut self.stops) > 0).then(|| {
+            if self.was_interrupted.load(SeqCst) {
+                StopSignal::Interrupt
+            } else {
+                StopSignal::Terminate
+            }
+        })
     }
 
     /// Discards the pending SIGHUPs.

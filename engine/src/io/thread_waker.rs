@@ -38,3 +38,9 @@ impl ThreadWaker {
         }
     }
 }
+
+impl std::task::Wake for ThreadWaker {
+    fn wake(self: Arc<Self>) {
+        self.wake_unconditionally();
+    }
+}

@@ -41,5 +41,7 @@ pub use loader::WalLoader;
 pub use message::{Block, DiskStatus, ReplayBatch};
 pub use node_file::StoredVotes;
 pub use policy::{DiskSettings, SyncPolicy};
+#[doc(hidden)]
+pub use space::reserved_bytes;
 pub use unsynced_limit::UnsyncedPool;
 pub use writer::Writer;

@@ -1,5 +1,7 @@
 //! Disk space policy: when the WAL is rewritten, and when the disk counts as full.
 
+use piccolo_schema::limits::CHANGE_BYTES_MAX;
+
 /// The target segment size on all but small disks.
 const SEGMENT_BYTES_MAX: u64 = 128 << 20;
 const SEGMENT_BYTES_MIN: u64 = 2 << 20;
@@ -22,6 +24,12 @@ const SHRUNK_BYTES_MIN: u64 = 64 << 20;
 /// The segment size for a WAL that may use this many bytes of disk.
 pub(crate) fn segment_bytes_for_disk(disk_bytes: u64) -> u64 {
     (disk_bytes / SEGMENTS_MIN).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
+}
+
+/// The free space that other files of the node must leave, so that the disk does not count as full.
+#[doc(hidden)]
+pub fn reserved_bytes(segment_bytes: u64, data_bytes: u64) -> u64 {
+    data_bytes + 4 * segment_bytes + 2 * data_bytes.min(CHANGE_BYTES_MAX as u64)
 }
 
 /// The sizes that the policy depends on, in bytes.

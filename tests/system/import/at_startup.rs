@@ -41,8 +41,9 @@ impl Server {
         Client::connect(self.address).call(&line.split(' ').collect::<Vec<_>>())
     }
 
+    /// Leaves the RDB file as it is.
     fn stop(mut self) {
-        assert!(Client::connect(self.address).try_call(&["SHUTDOWN"]).is_err());
+        assert!(Client::connect(self.address).try_call(&["SHUTDOWN", "NOSAVE"]).is_err());
         assert!(self.process.wait(HANG_TIMEOUT).success());
     }
 }
@@ -208,25 +209,6 @@ fn the_load_needs_no_user_and_no_clear_text_port() {
     assert!(client.call(&["HGET", "h", "f"]).error().is_some());
     assert_eq!(client.call(&["AUTH", "reader", "word"]), Reply::ok());
     assert_eq!(client.call(&["HGET", "h", "f"]).text(), "v");
-}
-
-#[test]
-#[ignore = "needs redis-server"]
-fn a_save_fails_while_a_script_could_copy_the_old_file() {
-    let redis = redis_with("SET k v");
-    let dump = redis.folder.join("dump.rdb");
-    fs::File::open(&dump).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
-    let server = Server::start(&redis.folder, &[]);
-    for command in ["SAVE", "BGSAVE"] {
-        assert!(server.call(command).error().unwrap().contains("piccolo export"));
-    }
-    server.process.wait_for_output("a save was refused");
-    assert_eq!(server.call("LASTSAVE"), Reply::Integer(0));
-    assert!(server.call("INFO persistence").text().contains("rdb_last_bgsave_status:err"));
-    server.stop();
-    fs::remove_file(dump).unwrap();
-    let server = Server::start(&redis.folder, &[]);
-    assert_eq!([server.call("SAVE"), server.call("GET k")], [Reply::ok(), Reply::bulk(b"v")]);
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn by_arguments(command: &Command, args: &Args<'_>) -> Option<&'static str> {
 /// The access that a command needs to every key, although it names none.
 pub(super) fn of_all_keys(command: &Command) -> Option<Access> {
     match command.server()? {
-        ServerCommand::PiccoloBackup => Some(Access::READ),
+        ServerCommand::PiccoloBackup | ServerCommand::Sync => Some(Access::READ),
         ServerCommand::PiccoloRestore => Some(Access::WRITE),
         _ => None,
     }

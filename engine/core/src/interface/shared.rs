@@ -8,6 +8,7 @@ use piccolo_store::sizes::DatabaseSizes;
 use piccolo_wal::UnsyncedPool;
 
 use super::{Conditions, ShardReport};
+use crate::rdb::RdbRequests;
 use crate::stats::clock::ClockGauges;
 use crate::stats::gauge::Gauge;
 use crate::users::SharedUsers;
@@ -19,6 +20,8 @@ pub(crate) struct SharedState {
     pub(crate) report: Latest<Arc<ShardReport>>,
     /// From a node whose driver passes no views.
     pub(crate) conditions: Latest<Option<Conditions>>,
+    /// See [`crate::rdb::change_count`].
+    pub(crate) unreplicated_changes: Gauge,
     pub(crate) users: Arc<SharedUsers>,
     /// The cluster's locator, once the node has entered it.
     pub(crate) locator: Arc<OnceLock<Locator>>,
@@ -30,6 +33,7 @@ pub(crate) struct SharedState {
     pub(crate) unsynced_pool: UnsyncedPool,
     /// Set once protected mode has denied a client.
     pub(crate) first_denial: OnceLock<()>,
+    pub(crate) rdb: RdbRequests,
 }
 
 /// One shard's part of the node's memory, by which all shards admit replicas and evict.

@@ -38,6 +38,7 @@ pub(crate) mod observer;
 pub(crate) mod partition;
 pub(crate) mod pending_checks;
 mod prefetch;
+mod read_only;
 mod read_permits;
 mod readable_slots;
 mod replica_fsyncs;

@@ -16,11 +16,13 @@ mod libraries;
 mod memory;
 mod migrate;
 mod persistence;
+mod rdb_file;
 mod sentinel;
 mod shard_requests;
 mod shutdown;
 mod slowlog;
 mod stateless;
+mod sync;
 mod transaction;
 
 use crate::shard::env::ShardEnv;

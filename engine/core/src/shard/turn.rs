@@ -151,6 +151,7 @@ impl Shard {
         maintenance.tick(slots, env, &liveness_changes);
         clients.resolve_transactions(slots.tick_transactions(env));
         slots.tick_backups(env);
+        slots.update_read_only(&env.context);
         slots.trim_pending_keys(&env.context);
         disk_probes::start(slots, &mut clients.connections.task_queue);
         drop_idle_history(slots, env.context.now.moment);

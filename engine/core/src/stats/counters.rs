@@ -82,6 +82,8 @@ pub(crate) struct Counters {
     /// The entries and bytes of all the shard's slots, and the set of slots that it leads.
     pub(crate) entry_and_byte_totals: ShardTotals,
     pub(crate) expired: ExpiredCounts,
+    /// See [`crate::rdb::change_count`].
+    pub(crate) unreplicated_changes: u64,
     pub(crate) evicted_keys: u64,
     pub(crate) connections_accepted: u64,
     pub(crate) open_client_connections: u64,
@@ -389,6 +391,7 @@ impl SharedCounters {
         self.keys.set(counters.entry_and_byte_totals.led() as u64);
         self.publish_bytes(counters.entry_and_byte_totals.bytes() as u64);
         self.expired.set(counters.expired.keys);
+        self.state.unreplicated_changes.set(counters.unreplicated_changes);
     }
 
     /// Publishes the remaining counters. There are many, so this is done only periodically.

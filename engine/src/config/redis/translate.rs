@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use piccolo_admin_api::settings::Syntax::{self, Choice, Integer, Memory};
 use piccolo_admin_api::settings::{Row, row};
+use piccolo_cli::export::in_process::Choices;
 use piccolo_core::directives::{
     Change, Effect, SUBSTITUTE_WARNING, TABLE, canonical, find, substitute,
 };
@@ -20,6 +21,9 @@ use super::{
 use crate::config::{GivenSettings, RedisFiles};
 
 const YES_OR_NO: Syntax = Choice(&["yes", "no"]);
+
+/// Starts the directives that stand for flags of `piccolo export`.
+const RDB_PREFIX: &str = "piccolo-rdb-";
 
 /// The flags that make a node most like one Redis.
 const DEFAULT_FLAGS: [&str; 5] = [
@@ -232,6 +236,8 @@ impl<'a> Translator<'a> {
             dbfilename: self.file_name("dbfilename")?,
             appenddirname: self.file_name("appenddirname")?,
             appendfilename: self.file_name("appendfilename")?,
+            is_append_only: self.is_yes("appendonly")?,
+            choices: self.export_choices()?,
             port,
             directives: reported.chain([("save".into(), save_points.join(" "))]).collect(),
         };
@@ -247,6 +253,16 @@ impl<'a> Translator<'a> {
             self.given.data_dir = Some(files.data_directory());
         }
         Ok(files)
+    }
+
+    fn export_choices(&self) -> Result<Choices, Refusal> {
+        let mut choices = Choices::default();
+        for (name, directive) in &self.last {
+            if let Some(name) = name.strip_prefix(RDB_PREFIX) {
+                choices.set(name, directive.value()?).map_err(|why| directive.refuse(why))?;
+            }
+        }
+        Ok(choices)
     }
 
     fn save_points(&self) -> Result<Vec<String>, Refusal> {
@@ -338,7 +354,11 @@ impl<'a> Translator<'a> {
 
     fn set_own_flags(&mut self) -> Result<(), Refusal> {
         for (name, directive) in self.last.clone() {
-            let Some(flag) = name.strip_prefix(FLAG_PREFIX) else { continue };
+            let Some(flag) =
+                name.strip_prefix(FLAG_PREFIX).filter(|_| !name.starts_with(RDB_PREFIX))
+            else {
+                continue;
+            };
             if is_among("create join expect standalone", flag) {
                 return Err(directive.refuse("run the nodes of a cluster with `piccolo serve`"));
             }

@@ -25,15 +25,22 @@ impl Dump {
         if !metadata.is_file() {
             return Err(io::Error::other("it is not a regular file"));
         }
-        let (file, bytes) = (File::open(path)?, metadata.len());
-        let sample_bytes = bytes.min(SAMPLE_BYTES_MAX);
-        let mut samples = vec![0; 2 * sample_bytes as usize];
-        let (start, end) = samples.split_at_mut(sample_bytes as usize);
-        file.read_exact_at(start, 0)?;
-        file.read_exact_at(end, bytes - sample_bytes)?;
-        let fingerprint = format!("{bytes} {}\n", Sha256::of(&samples)).into_bytes();
-        Ok(Some(Self { path: path.to_owned(), fingerprint }))
+        Ok(Some(Self { path: path.to_owned(), fingerprint: fingerprint(&File::open(path)?)? }))
     }
+
+    pub(super) fn short_hash(&self) -> String {
+        Sha256::of(&self.fingerprint).to_string()[..12].to_owned()
+    }
+}
+
+pub(super) fn fingerprint(file: &File) -> io::Result<Vec<u8>> {
+    let bytes = file.metadata()?.len();
+    let sample_bytes = bytes.min(SAMPLE_BYTES_MAX);
+    let mut samples = vec![0; 2 * sample_bytes as usize];
+    let (start, end) = samples.split_at_mut(sample_bytes as usize);
+    file.read_exact_at(start, 0)?;
+    file.read_exact_at(end, bytes - sample_bytes)?;
+    Ok(format!("{bytes} {}\n", Sha256::of(&samples)).into_bytes())
 }
 
 pub(super) fn modified_unix_seconds(path: &Path) -> Option<u64> {

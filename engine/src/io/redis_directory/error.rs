@@ -22,7 +22,7 @@ pub(crate) enum RedisDirectoryError {
     )]
     AppendOnly(PathBuf),
     #[error(
-        "{} is new or has changed since the first start with {}, so either may have the newer \
+        "{} is new or has changed, and either it or {} may have the newer \
          data: move the file away to keep Piccolo's data, or the directory to load the file",
         .dump.display(),
         .directory.display()
@@ -41,6 +41,11 @@ pub(crate) enum RedisDirectoryError {
         .0.display()
     )]
     PartialLoad(PathBuf),
+    #[error(
+        "cannot load {path}: {1}: replace the file, or move it away to keep Piccolo's data",
+        path = .0.display()
+    )]
+    DamagedDump(PathBuf, io::Error),
     #[error("{0}")]
     Load(String),
 }

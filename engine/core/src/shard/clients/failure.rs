@@ -49,7 +49,7 @@ impl FailureKind {
         }
         let is_awaited = OrderClass::Addition.waits_for().contains(&class);
         let kind = if is_awaited { Self::NoSpace } else { Self::NoSpaceForAddition };
-        matches!(cause, Cause::Refused(Reason::Memory | Reason::Disk))
+        matches!(cause, Cause::Refused(Reason::Memory | Reason::Disk | Reason::ReadOnly))
             .then(|| (kind, execabort_reason(error).unwrap_or_else(|| error.to_vec()).into()))
     }
 

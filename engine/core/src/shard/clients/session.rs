@@ -20,6 +20,7 @@ use super::idle::Idleness;
 use super::monitors::Shown;
 use super::native::session::NativeSession;
 use super::reply_order::ReplyOrder;
+use crate::rdb::downloads::Content;
 use crate::shard::context::settings::output_limits::ClientClass;
 use crate::shard::context::settings::{PipelineOrder, Settings};
 use crate::shard::features::blocking::returns::UnsentPops;
@@ -176,6 +177,9 @@ pub(crate) struct Session {
     pub(crate) idleness: Option<Idleness>,
     /// The client has sent a request of a backup or a restore.
     pub(crate) is_backup_tool: bool,
+    /// Set by `REPLCONF rdb-only`: the client is no replica.
+    pub(crate) wants_only_rdb: bool,
+    pub(crate) rdb_content: Content,
     /// The replies that cannot go to the outbox yet, in the order of their commands.
     pub(crate) replies: ReplyOrder,
     /// Bytes of all input so far.
@@ -236,6 +240,8 @@ impl Session {
             not_reading_since: None,
             idleness: None,
             is_backup_tool: false,
+            wants_only_rdb: false,
+            rdb_content: Content::All,
             replies: ReplyOrder::new(),
             received_bytes: 0,
             failure: None,

@@ -38,6 +38,8 @@ pub(crate) enum Reason {
     Busy,
     Memory,
     Disk,
+    /// The leader refuses all writes.
+    ReadOnly,
     /// Some member lacks a feature that the request needs.
     OldMember,
     /// The receiver cannot read the request.
@@ -63,6 +65,7 @@ impl Cause {
             Some(Code::Disk) => Reason::Disk,
             Some(Code::UpgradeNeeded) => Reason::OldMember,
             Some(Code::RequestTooLong) => Reason::TooLong,
+            _ if reason.as_deref().unwrap_or(error).starts_with(b"-READONLY ") => Reason::ReadOnly,
             _ if error == MALFORMED_REQUEST => Reason::Malformed,
             _ if reason.is_some() => Reason::Discarded,
             _ => return Self::Command,
@@ -76,8 +79,8 @@ impl Cause {
 
     /// Whether the request was refused before its slot looked at it, and a repeat may succeed.
     pub(crate) fn is_temporary_refusal(self) -> bool {
-        use Reason::{Busy, Disk, OldMember, Unreachable};
-        matches!(self, Self::Refused(Unreachable | Busy | Disk | OldMember))
+        use Reason::{Busy, Disk, OldMember, ReadOnly, Unreachable};
+        matches!(self, Self::Refused(Unreachable | Busy | Disk | ReadOnly | OldMember))
     }
 
     pub(crate) fn source(self) -> ReplySource {

@@ -53,6 +53,8 @@ pub(crate) struct ChangeFeed {
     /// The node of a cache may not serve now. This counts as a consumer, so that the fast path
     /// tests only one flag.
     pub(super) lacks_cache_lease: bool,
+    /// Writes are [refused](super::read_only). This counts as a consumer too.
+    pub(super) is_read_only: bool,
     has_consumers: bool,
 }
 
@@ -74,7 +76,7 @@ impl ChangeFeed {
         self.event_classes.is_some_and(|it| writes || it.contains(b'm') || has_expired_keys())
     }
 
-    /// Whether the disk, or the lease of a cache, allows a command to take the fast path.
+    /// Whether the disk, the lease of a cache and the refusal of writes allow the fast path.
     #[inline]
     pub(crate) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
         !self.has_consumers
@@ -82,6 +84,7 @@ impl ChangeFeed {
                 .disk
                 .as_ref()
                 .map_or(!self.lacks_cache_lease, |disk| disk.allows_fast_path(slot, writes))
+                && !(self.is_read_only && writes)
     }
 
     /// Whether a request must wait for the disk (backpressure) before it is executed.
@@ -190,6 +193,7 @@ impl<O: Observer> Replicas<O> {
         self.feed.has_consumers = self.observers.wants_changes()
             || self.feed.disk.is_some()
             || self.feed.lacks_cache_lease
+            || self.feed.is_read_only
             || self.feed.event_classes.is_some()
             || !self.feed.listeners.is_empty();
     }

@@ -21,6 +21,7 @@ use super::disk_quorum::needs_own_disk;
 use super::local_slot::LocalSlot;
 use super::observer::Observer;
 use super::system_keys::change_needs_release_0_5;
+use super::system_keys::is_exported;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
@@ -55,6 +56,7 @@ impl<O: Observer> Replicas<O> {
                 keyspace.dirty()
             });
         if dirty && alone {
+            counters.unreplicated_changes += u64::from(is_exported(&self.scratch.changes.records));
             group.advance_alone(version);
             self.record_pending_keys(&env.context, slot, version);
             self.finish_unreplicated_change(slot_index, version);

@@ -1,6 +1,7 @@
 //! The keys of intents and decisions in the system database. Older releases would ignore them, so
 //! a replica that stores one upgrades the format of its data directory.
 
+use piccolo_command::function::stored::changes_libraries;
 use piccolo_schema::database::Database;
 use piccolo_store::records::Record;
 use piccolo_store::{Entry, KeyHasher, Tables, records};
@@ -74,4 +75,18 @@ pub(crate) fn for_each_system_entry(
             true
         });
     }
+}
+
+/// Whether a change may alter an RDB file, unlike a subscription or a cached script. It has no
+/// records if nothing consumes them.
+#[inline]
+pub(super) fn is_exported(all: &[u8]) -> bool {
+    #[cold]
+    fn has_key_or_library(mut rest: &[u8]) -> bool {
+        changes_libraries(rest)
+            || std::iter::from_fn(|| records::take_next(&mut rest).ok()?)
+                .any(|(database, _)| database != Database::SYSTEM)
+    }
+    // A record of the system database has that number as its second byte.
+    all.get(1) != Some(&Database::SYSTEM.number()) || has_key_or_library(all)
 }

@@ -2,12 +2,15 @@
 
 use std::future::poll_fn;
 use std::task::Poll;
+use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
 use super::task::{Event, Mailbox, now, with_mailbox};
 use super::task_runner::with_shard;
 use crate::shard::context::TICK_INTERVAL;
+
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// Takes the oldest wanted answer or turn; `None` if there is none, and none was asked for.
 pub(crate) async fn for_event(is_wanted: impl Fn(&Event) -> bool) -> Option<Event> {
@@ -75,4 +78,10 @@ pub(crate) fn retry_time(now: Moment) -> Moment {
 /// Waits until a failed request may be sent again.
 pub(crate) async fn until_retry() {
     until(retry_time(now().moment)).await;
+}
+
+/// Pauses between two looks at the work of another thread, for longer as the wait goes on.
+pub(crate) async fn until_next_poll(waiting_since: Moment) {
+    let now = now().moment;
+    until(now + (now.since(waiting_since) / 8).clamp(POLL_INTERVAL_MIN, TICK_INTERVAL)).await;
 }

@@ -73,7 +73,7 @@ impl ServerCommandCall<'_> {
             C::Client => return self.client(args),
             C::Configure => return self.run_config_subcommand(args),
             C::Slowlog => return self.slowlog(args),
-            C::Shutdown => self.shutdown(args),
+            C::Shutdown => return self.shutdown(args),
             C::Hello => return self.hello(args),
             C::Auth => return self.auth(args),
             C::Select => self.select(args.get(1)),
@@ -100,7 +100,9 @@ impl ServerCommandCall<'_> {
     pub(crate) fn server(&mut self, which: ServerCommand, args: &Args<'_>) -> bool {
         match which {
             ServerCommand::Monitor => self.monitor(),
-            ServerCommand::Save => self.save("OK"),
+            ServerCommand::Save => self.save(),
+            ServerCommand::ReplConf => self.replconf(args),
+            ServerCommand::Sync => self.sync(),
             ServerCommand::BgSave => self.background_save(args),
             ServerCommand::ClusterScan => self.cluster_scan(args),
             ServerCommand::Migrate => self.migrate(args),

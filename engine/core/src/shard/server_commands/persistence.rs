@@ -4,11 +4,12 @@
 use piccolo_command::durability::Durability;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::DATA_DIRECTORY;
-use piccolo_wal::SyncPolicy;
 use piccolo_wal::message::DiskFault;
 
 use super::dispatch::ServerCommandCall;
 use super::info::sum_over_shards;
+use super::rdb_file;
+use crate::rdb::saves::Purpose;
 use crate::shard::context::Context;
 use crate::shard::context::settings::redis::RedisSettings;
 use crate::shard::env::ShardEnv;
@@ -16,16 +17,28 @@ use crate::shard::features::backup::save::save;
 use crate::shard::slots::Slots;
 use crate::stats::counters::SharedCounters;
 
+pub(super) const STARTED_STATUS: &str = "Background saving started";
 const NO_DISK_ERROR: &str = "ERR nothing can be saved: this node has no --data-dir";
 pub(super) const NO_PERSISTENCE_ERROR: &str = "ERR nothing can be saved, because `save` and \
     `appendonly` are off: use `piccolo export` to write an RDB file";
-const STALE_DUMP_ERROR: &str = "ERR Piccolo never updates the RDB file in `dir`: back up with \
+const STALE_DUMP_ERROR: &str = "ERR this node never updates the RDB file in `dir`: back up with \
     `piccolo export`. To use this command to sync the WAL, move that file away";
 
 impl ServerCommandCall<'_> {
+    /// Returns false if it must wait for earlier commands.
+    pub(super) fn save(&mut self) -> bool {
+        if self.saves_file() { self.save_file(Purpose::Command) } else { self.sync_wals("OK") }
+    }
+
+    /// The node's own threads use SAVE only to fsync the WAL.
+    fn saves_file(&self) -> bool {
+        self.env.context.node_state().rdb.saves().is_some()
+            && self.session().is_some_and(|it| !it.login.is_loader)
+    }
+
     /// Replies with `status` once the WALs are fsynced. Returns false if it must wait for earlier
     /// commands.
-    pub(super) fn save(&mut self, status: &'static str) -> bool {
+    fn sync_wals(&mut self, status: &'static str) -> bool {
         if self.env.context.settings.disk.is_none() {
             self.env.context.shared[0].saving.has_save_failed.set(1);
             return self.refuse(no_disk_error(&self.env.context));
@@ -44,10 +57,15 @@ impl ServerCommandCall<'_> {
         save(&mut self.clients.io(self.slots, self.env), self.connection_id, status)
     }
 
-    /// BGSAVE replies only after the fsync, so its caller sees a failure, and has nothing to poll.
+    /// BGSAVE replies only after the fsync, so its caller sees a failure of the WAL.
     pub(super) fn background_save(&mut self, args: &Args<'_>) -> bool {
         match (args.len(), args.iter().nth(1).map(<[u8]>::to_ascii_lowercase).as_deref()) {
-            (1, _) | (2, Some(b"schedule")) => self.save("Background saving started"),
+            (1, _) | (2, Some(b"schedule")) if self.saves_file() => self.save_file_in_background(),
+            (1, _) | (2, Some(b"schedule")) => self.sync_wals(STARTED_STATUS),
+            (2, Some(b"cancel")) if cancel_save(&self.env.context) => {
+                self.send_reply(|reply| reply.status("Background saving cancelled"));
+                true
+            }
             (2, Some(b"cancel")) => {
                 self.refuse("ERR Background saving is currently not in progress or scheduled")
             }
@@ -69,6 +87,10 @@ pub(super) fn request_rewrite(context: &Context, reply: &mut Reply<'_>) {
         saving.requested_rewrite.set(saving.finished_rewrites.get() + 1);
         reply.status("Background append only file rewriting started");
     }
+}
+
+fn cancel_save(context: &Context) -> bool {
+    context.node_state().rdb.saves().is_some_and(|mut saves| saves.cancel())
 }
 
 fn no_disk_error(context: &Context) -> &'static str {
@@ -95,27 +117,22 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
     let fails =
         has_disk && wal_buffers().any(|it| it.fault_code.get() > DiskFault::Stalled.metric_value());
     let is_rewriting = has_disk && is_rewriting(context);
-    let status = |has_failed| if has_failed { "err" } else { "ok" }.to_owned();
     let rewrites = saving.finished_rewrites.get() + u64::from(is_rewriting);
-    let save_seconds = saving.save_seconds_plus_one.get().cast_signed() - 1;
-    // Nothing counts `rdb_changes_since_last_save`, and an import would take 0 for an idle source.
-    let mut fields = vec![
-        ("loading", u8::from(is_loading).to_string()),
-        ("async_loading", "0".into()),
-        ("rdb_bgsave_in_progress", "0".into()),
-        ("aof_enabled", u8::from(has_disk).to_string()),
-        ("rdb_last_save_time", last_save_unix_seconds(context).to_string()),
-        ("rdb_saves", sum_over_shards(context, |it| it.saving.saves.get()).to_string()),
-        ("rdb_last_bgsave_status", status(saving.has_save_failed.get() != 0)),
-        ("rdb_last_bgsave_time_sec", save_seconds.to_string()),
-        ("rdb_current_bgsave_time_sec", "-1".into()),
+    let mut fields =
+        vec![("loading", u8::from(is_loading).to_string()), ("async_loading", "0".into())];
+    fields.extend(match context.node_state().rdb.saves() {
+        Some(saves) => rdb_file::fields(context, &saves),
+        None => fields_without_file(context),
+    });
+    fields.extend([
         ("rdb_last_cow_size", "0".into()),
+        ("aof_enabled", u8::from(has_disk).to_string()),
         ("aof_rewrite_in_progress", u8::from(is_rewriting).to_string()),
         ("aof_rewrite_scheduled", "0".into()),
         ("aof_rewrites", rewrites.to_string()),
         ("aof_last_bgrewrite_status", status(is_rewriting && fails)),
         ("aof_last_write_status", status(fails)),
-    ];
+    ]);
     if has_disk {
         let delays: u64 = wal_buffers().map(|wal_buffer| wal_buffer.backpressure_count.get()).sum();
         fields.extend([
@@ -139,10 +156,30 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
     fields
 }
 
+/// The fields about saves that only fsync. Nothing counts the changes of a whole cluster, and an
+/// import would take a `rdb_changes_since_last_save` of 0 for an idle source.
+fn fields_without_file(context: &Context) -> Vec<(&'static str, String)> {
+    let saving = &context.shared[0].saving;
+    let save_seconds = saving.save_seconds_plus_one.get().cast_signed() - 1;
+    vec![
+        ("rdb_bgsave_in_progress", "0".into()),
+        ("rdb_last_save_time", last_save_unix_seconds(context).to_string()),
+        ("rdb_saves", sum_over_shards(context, |it| it.saving.saves.get()).to_string()),
+        ("rdb_last_bgsave_status", status(saving.has_save_failed.get() != 0)),
+        ("rdb_last_bgsave_time_sec", save_seconds.to_string()),
+        ("rdb_current_bgsave_time_sec", "-1".into()),
+    ]
+}
+
+pub(super) fn status(has_failed: bool) -> String {
+    if has_failed { "err" } else { "ok" }.to_owned()
+}
+
 /// The Unix time in seconds up to which all of the node's data is durable; without a disk, the
-/// start time. While `dir` has an RDB file, it is the time of that file.
+/// start time. With an RDB file, it is the time of that file.
 pub(crate) fn last_save_unix_seconds(context: &Context) -> u64 {
-    if let Some(seconds) = stale_dump_unix_seconds(context) {
+    let saved = context.node_state().rdb.saves().map(|it| it.saved_unix_seconds);
+    if let Some(seconds) = saved.or_else(|| stale_dump_unix_seconds(context)) {
         return seconds;
     }
     let saved = context.shared.iter().map(|shared| shared.wal.durable_until_unix_millis.get());
@@ -154,10 +191,11 @@ pub(crate) fn durability(slots: &Slots, env: &ShardEnv) -> Durability {
     let context = &env.context;
     let may_be_alone = !slots.needs_two_voters() && may_lack_followers(slots, env);
     let followers = if may_be_alone { 0 } else { context.acknowledging_followers() as u8 };
-    let sync = context.settings.disk.as_ref().map(|disk| disk.sync);
+    let is_synced =
+        slots.feed.disk.as_ref().is_some_and(|it| it.wal.are_answered_changes_durable());
     let with_disk = if context.members.supports(DATA_DIRECTORY) { followers } else { 0 };
-    let synced_followers = (sync == Some(SyncPolicy::Always)).then_some(with_disk);
-    Durability { followers, has_disk: sync.is_some(), synced_followers }
+    let synced_followers = is_synced.then_some(with_disk);
+    Durability { followers, has_disk: context.settings.disk.is_some(), synced_followers }
 }
 
 /// Whether some leader may have continued without its follower, or not promoted it again yet.

@@ -6,6 +6,7 @@ use piccolo_resp::Args;
 use super::dispatch::ServerCommandCall;
 use super::info::sum_over_shards;
 use super::persistence::NO_PERSISTENCE_ERROR;
+use crate::rdb::saves::Purpose;
 use crate::shard::context::Context;
 use crate::shard::context::control::Action;
 use crate::stats::counters::SharedCounters;
@@ -22,23 +23,28 @@ const DEGRADED_ERROR: &str = "ERR Errors trying to SHUTDOWN. A member is not ali
 
 impl ServerCommandCall<'_> {
     /// Asks the node to stop, and closes the connection without a reply. Invalid options get an
-    /// error instead.
-    pub(super) fn shutdown(&mut self, args: &Args<'_>) {
-        match check_options(args, &self.env.context) {
-            Ok(()) => {
-                self.audit("shutdown", b"");
+    /// error instead. Returns false if it must wait for earlier commands.
+    pub(super) fn shutdown(&mut self, args: &Args<'_>) -> bool {
+        let is_taken = match check_options(args, &self.env.context) {
+            Ok(Some(purpose)) => self.save_file(purpose),
+            Ok(None) => {
                 // No reply: as in Redis, the connection just closes.
                 self.env.context.actions.push_back(Action::Stop);
                 self.clients.connections.close_after_replies(self.connection_id);
+                true
             }
-            Err(text) => self.send_error(text),
+            Err(text) => return self.refuse(text),
+        };
+        if is_taken {
+            self.audit("shutdown", b"");
         }
+        is_taken
     }
 }
 
-/// Validates the options. NOW and FAILOVER have no effect: a node always transfers its leadership.
-/// Nor do SAVE and NOSAVE on a node with a WAL, which is always fsynced at shutdown.
-fn check_options(args: &Args<'_>, context: &Context) -> Result<(), &'static str> {
+/// Validates the options, and returns the final save of the RDB file, if there is one. NOW and
+/// FAILOVER have no effect: a node always transfers its leadership, and fsyncs its WAL.
+fn check_options(args: &Args<'_>, context: &Context) -> Result<Option<Purpose>, &'static str> {
     let (mut save, mut no_save, mut abort) = (false, false, false);
     let (mut safe, mut force) = (false, false);
     for word in args.iter().skip(1) {
@@ -52,19 +58,26 @@ fn check_options(args: &Args<'_>, context: &Context) -> Result<(), &'static str>
             _ => return Err(SYNTAX_ERROR),
         }
     }
+    let (has_file, has_wal) =
+        (context.node_state().rdb.saves().is_some(), context.settings.disk.is_some());
+    let points = context.settings.redis.as_ref().map(|it| it.directive("save"));
+    let saves_anyway = points.is_some_and(|it| !it.trim().is_empty()) && !context.is_loading();
+    let is_required = (save || !has_wal) && !force;
+    let purpose = if is_required { Purpose::StopIfSaved } else { Purpose::Stop };
     match (abort, save, no_save) {
         (true, _, _) if args.len() > 2 => Err(SYNTAX_ERROR),
         (_, true, true) => Err(SYNTAX_ERROR),
         (true, ..) => Err(ABORT_UNSUPPORTED_ERROR),
         // Redis exits with FORCE even if the save fails.
         _ if force && context.settings.redis.is_some() => Ok(()),
-        (_, true, _) if context.settings.disk.is_none() => match context.settings.redis {
+        (_, true, _) if !has_wal && !has_file => match context.settings.redis {
             Some(_) => Err(NO_PERSISTENCE_ERROR),
             None => Err(SAVE_NEEDS_DATA_DIR_ERROR),
         },
         _ if safe && !force => check_safety(context),
         _ => Ok(()),
-    }
+    }?;
+    Ok((has_file && !no_save && (save || saves_anyway)).then_some(purpose))
 }
 
 /// SHUTDOWN SAFE: fails if, as far as this node knows, its stop may lose keys or a quorum.

@@ -96,6 +96,10 @@ impl Slots {
                 let failure = Cause::Refused(Reason::Disk).with(fault.text());
                 return env.answer(requester, Answer::Failure(&failure.reply));
             }
+            if let Some(error) = self.read_only_error(&env.context).filter(|_| work.writes()) {
+                let failure = Cause::Refused(Reason::ReadOnly).with(error);
+                return env.answer(requester, Answer::Failure(&failure.reply));
+            }
         }
         let sender = ShardAddress { node: work.head.source.node, shard: work.head.source.shard };
         let answer = match ShardMessage::decode(work.body) {

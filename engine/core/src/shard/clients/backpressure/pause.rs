@@ -42,7 +42,8 @@ impl ClientPause {
         session: &mut Session,
         first: bool,
     ) -> bool {
-        let waits = self.includes_reads
+        // A pause must not keep the node from saving and stopping.
+        let waits = self.includes_reads && !session.login.is_loader
             || may_write(command, &Args::new(input, spans), session, scripts, now);
         if waits && first {
             session.pause = Pause::UntilUnpaused;

@@ -44,6 +44,12 @@ impl RedisSettings {
         words.len().is_multiple_of(2) && words.iter().all(|it| it.as_ref().parse::<u64>().is_ok())
     }
 
+    /// The current value of a directive; empty if it is not set.
+    #[doc(hidden)]
+    pub fn directive(&self, name: &str) -> String {
+        self.directives().get(name).cloned().unwrap_or_default()
+    }
+
     /// Whether the RDB file exists now. This asks the file system, so only a save calls it.
     pub(crate) fn look_for_dump(&self) -> bool {
         let seconds = (self.modified_unix_seconds)(&self.dump);

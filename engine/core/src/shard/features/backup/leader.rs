@@ -16,6 +16,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
 use piccolo_store::{KeyHasher, Tables};
 use piccolo_wal::cluster_backup::message::{DONE, OVERFLOWED, Operation, Report, Request};
+use piccolo_wal::message::DiskFault;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -69,6 +70,7 @@ impl Backups {
             last_backup::record(leader, request);
             (DONE, if fault.is_none() { Durability::Synced } else { Durability::None })
         } else if !request.operation.restores() {
+            leader.replicas.update_read_only(&leader.env.context);
             let answer = self.answer_capture_request(leader.replicas, &leader.env.context, request);
             leader.replicas.update_has_consumers();
             leader.replicas.charge_turn(answer.len());
@@ -76,8 +78,8 @@ impl Backups {
         } else if request.operation == Operation::Abort {
             leader.unlock(lock_id(&leader.env.context, request.id));
             (DONE, Durability::None)
-        } else if let Some(fault) = fault {
-            return leader.env.reply(requester, format!("-{}\r\n", fault.text()).as_bytes());
+        } else if let Some(error) = restore_refusal(leader) {
+            return leader.env.reply(requester, format!("-{error}\r\n").as_bytes());
         } else {
             restore(leader, request, &mut self.eviction_baseline)
         };
@@ -143,6 +145,13 @@ impl Backups {
     pub(crate) fn take_released_commits(&mut self, replicas: &Replicas) -> Vec<HeldCommit> {
         if holds_commits(replicas) { Vec::new() } else { std::mem::take(&mut self.held_commits) }
     }
+}
+
+fn restore_refusal(
+    Participant { replicas, env, slot, .. }: &Participant<'_>,
+) -> Option<&'static str> {
+    let fault = replicas.disk_fault(env, *slot);
+    fault.map(DiskFault::text).or_else(|| replicas.read_only_error(&env.context))
 }
 
 fn advance_capture(

@@ -89,7 +89,7 @@ async fn store(name: &ScriptSha, text: &[u8]) -> Result<(), Failure> {
     }
     match cause_of(&answer) {
         // This node has cached the script, and a full store must not prevent a lock's release.
-        Some(Cause::Refused(Reason::Memory | Reason::Disk)) => Ok(()),
+        Some(Cause::Refused(Reason::Memory | Reason::Disk | Reason::ReadOnly)) => Ok(()),
         Some(Cause::Refused(Reason::Unreachable)) if is_copied => Ok(()),
         _ => answer.map(drop),
     }

@@ -210,7 +210,9 @@ impl Exec {
             Err(failure) => failure,
         };
         let Failure { cause, reply } = &failure;
-        let disk_error = || (*cause == Cause::Refused(Reason::Disk)).then(|| reply.clone());
+        let disk_error = || {
+            matches!(cause, Cause::Refused(Reason::Disk | Reason::ReadOnly)).then(|| reply.clone())
+        };
         if self.part_count > 1
             && let Some(error) = execabort_reason(reply).or_else(disk_error)
         {

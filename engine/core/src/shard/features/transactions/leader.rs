@@ -107,15 +107,13 @@ impl Participant<'_> {
         };
         if let Step::Prepare { id, .. } | Step::Commit { id, .. } = step {
             self.serve_woken_clients(id);
+            if let Some(error) = self.write_refusal(id) {
+                return self.env.reply(requester, &error_reply(error));
+            }
         }
         let answer = match (step, fault) {
             (Step::Run(run), _) => return self.answer_run(head.database, &run, requester),
             (Step::Replace(replace), _) => return self.answer_replace(&replace, requester),
-            (Step::Prepare { id, .. } | Step::Commit { id, .. }, Some(fault))
-                if self.is_refused_by(fault, id) =>
-            {
-                return self.env.reply(requester, &error_reply(fault.text()));
-            }
             (Step::AwaitVote(_), Some(fault)) if fault != DiskFault::Full => {
                 return self.env.reply(requester, &error_reply(fault.text()));
             }
@@ -399,9 +397,11 @@ impl Participant<'_> {
         unlock(self.replicas, self.slot_index, id)
     }
 
-    /// Whether `fault` keeps an attempt from storing its writes. A full disk still takes deletions.
-    fn is_refused_by(&mut self, fault: DiskFault, id: AttemptId) -> bool {
-        fault != DiskFault::Full || !self.only_deletes(id)
+    /// Why an attempt cannot store its writes, if so. A full disk still takes deletions.
+    fn write_refusal(&mut self, id: AttemptId) -> Option<&'static str> {
+        let fault = self.replicas.disk_fault(self.env, self.slot);
+        let fault = fault.filter(|it| *it != DiskFault::Full || !self.only_deletes(id));
+        fault.map(DiskFault::text).or_else(|| self.replicas.read_only_error(&self.env.context))
     }
 
     fn only_deletes(&mut self, id: AttemptId) -> bool {

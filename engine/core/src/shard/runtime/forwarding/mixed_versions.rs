@@ -33,7 +33,7 @@ impl PendingRequest {
                 return it.into();
             }
             // An older leader does not tell these refusals from a script's own errors.
-            cause @ Cause::Refused(Reason::Memory | Reason::Disk)
+            cause @ Cause::Refused(Reason::Memory | Reason::Disk | Reason::ReadOnly)
                 if !context.members.supports(SCRIPT_REFUSALS) =>
             {
                 cause

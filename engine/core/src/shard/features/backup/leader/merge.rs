@@ -62,8 +62,8 @@ impl Merges {
         requester: Requester,
     ) {
         let slot = leader.slot;
-        if let Some(fault) = leader.replicas.disk_fault(leader.env, slot) {
-            return leader.env.reply(requester, format!("-{}\r\n", fault.text()).as_bytes());
+        if let Some(error) = super::restore_refusal(leader) {
+            return leader.env.reply(requester, format!("-{error}\r\n").as_bytes());
         }
         let leadership = leader.replicas.group(slot).map(|it| (it.era(), it.term()));
         let id = StagingId { restore: request.id, slot, leadership };

@@ -64,10 +64,8 @@ impl Participant<'_> {
         let vote = match step {
             CommitStep::Stage { step_count, decision_slot, other_slots } => {
                 self.serve_woken_clients(id);
-                if let Some(fault) = self.replicas.disk_fault(self.env, self.slot)
-                    && self.is_refused_by(fault, id)
-                {
-                    return self.env.reply(requester, &error_reply(fault.text()));
+                if let Some(error) = self.write_refusal(id) {
+                    return self.env.reply(requester, &error_reply(error));
                 }
                 self.stage((id, step_count), decision_slot, &other_slots)
             }
