@@ -269,6 +269,12 @@ stage_administration() {
   pytest_with_mounts tests/system/administration
 }
 
+stage rdb-file 1 nodes "saves of dump.rdb: Redis' routines, kills and full disks (root)"
+stage_rdb_file() {
+  need redis-cli "$PICCOLO_VALKEY"
+  pytest_with_mounts tests/system/rdb_file
+}
+
 stage module-types 7 nodes "documents and Bloom filters against models, under faults (root)"
 stage_module_types() { pytest_with_mounts tests/system/module_types; }
 

@@ -47,6 +47,11 @@ BENCHMARKS = {
         python("bench.startup"),
         (NODE, REDIS_SERVER),
     ),
+    "bgsave": Benchmark(
+        "time, memory and latency of BGSAVE under writes",
+        python("bench.bgsave"),
+        (NODE, REDIS_SERVER),
+    ),
     "shards": Benchmark(
         "CPU with two shards beside one", python("bench.shards"), (NODE, "redis-benchmark")
     ),

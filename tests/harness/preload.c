@@ -7,7 +7,9 @@
 #include <fcntl.h>
 #include <link.h>
 #include <stdint.h>
+#include <string.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -23,6 +25,7 @@ struct control {
 // The contents of CONTROLS_PATH, as in preload.py.
 static struct {
     struct control fsync_millis_min, fsync_hangs, fsync_fails, clock_ahead_seconds;
+    struct control save_hangs_at_fsync;
 } *controls;
 
 static int64_t apply(struct control *control) {
@@ -31,7 +34,17 @@ static int64_t apply(struct control *control) {
     return value;
 }
 
+// Counts the fsyncs of the thread that saves the RDB file, and blocks the chosen one.
+static void hold_save(void) {
+    struct control *control = &controls->save_hangs_at_fsync;
+    char name[16] = "";
+    if (!control->value || prctl(PR_GET_NAME, name) || strcmp(name, "rdb-save")) return;
+    control->calls++;
+    while (control->calls == control->value) usleep(HANG_POLL_MICROS);
+}
+
 static int sync_file(long number, int descriptor) {
+    hold_save();
     while (apply(&controls->fsync_hangs)) usleep(HANG_POLL_MICROS);
     struct timespec end;
     clock_gettime(CLOCK_MONOTONIC, &end);

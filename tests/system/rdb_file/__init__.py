@@ -1,0 +1,1 @@
+"""The RDB file of `piccolo redis-server`, and `redis-cli --rdb`."""

@@ -1,0 +1,166 @@
+"""Saves with kills, writers and a full disk."""
+
+import contextlib
+import itertools
+import os
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.harness.preload import Preload
+from tests.harness.redis_directory import OLD_FILE, OURS, Server, ask_file, running
+from tests.harness.resp import Client, Refused, encode
+from tests.harness.waiting import PATIENCE, until
+
+SPREAD = ("--io-threads", "2", "--piccolo-single-slot-databases", "none")
+
+
+@pytest.fixture
+def preload(tmp_path: Path) -> Preload:
+    return Preload(tmp_path / "preload.so")
+
+
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Iterator[Path]:
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", tmp_path], check=True)
+    yield tmp_path
+    subprocess.run(["umount", tmp_path], check=True)
+
+
+def hold_save(server: Server, preload: Preload, fsync: int, *command: str) -> bool:
+    """Sends the command. Returns whether its save has that many fsyncs, and waits at the last."""
+    control, saves = preload.save_hangs_at_fsync, server.log.read_text().count("DB saved")
+    control.calls, control.value = 0, fsync
+    with contextlib.closing(Client(server.port)) as client:
+        client.socket.sendall(encode(*command))
+        assert until(
+            PATIENCE,
+            lambda: control.calls == fsync or server.log.read_text().count("DB saved") > saves,
+        )
+    return control.calls == fsync
+
+
+@pytest.mark.parametrize("command", ["SAVE", "SHUTDOWN"])
+def test_a_kill_at_any_step_loses_nothing(tmp_path: Path, preload: Preload, command: str) -> None:
+    """An fsync follows each step. The second save starts from what the first kill has left."""
+    seen = set()
+    for step in itertools.count(1):
+        directory, in_file = tmp_path / str(step), b"old"
+        directory.mkdir()
+        (directory / "dump.rdb").write_bytes(OLD_FILE)
+        held = []
+        for before, value, fsync in [(b"old", b"first", step), (b"first", b"second", 3)]:
+            with running(directory, program=[*preload.prefix, *OURS]) as server:
+                assert server.client.call("GETSET", "state", value) == before
+                held.append(hold_save(server, preload, fsync, command))
+            found = ask_file(directory / "dump.rdb")
+            assert isinstance(found, bytes)
+            assert found in (in_file, value)
+            seen.add(in_file := found)
+        with running(directory) as server:
+            assert server("GET state") == b"second"
+        assert OLD_FILE in [it.read_bytes() for it in directory.glob("*.original-*")]
+        assert not list(directory.glob("temp-*"))
+        if not held[0]:
+            break
+    assert {b"old", b"first"} <= seen
+
+
+def test_a_running_save_is_reported_and_blocks_no_write(tmp_path: Path, preload: Preload) -> None:
+    with running(tmp_path, program=[*preload.prefix, *OURS]) as server:
+        assert hold_save(server, preload, 1, "BGSAVE")
+        server("SET state new")
+        assert (server.info("bgsave_in_progress"), server.info("saves")) == ("1", "0")
+        assert server("BGSAVE CANCEL") == b"Background saving cancelled"
+        assert server("BGSAVE") == b"Background saving scheduled"
+        preload.save_hangs_at_fsync.value = 0
+        server.wait_for("bgsave_in_progress", "0")
+        assert server.info("last_bgsave_status") == "ok"
+    assert ask_file(tmp_path / "dump.rdb") == b"new"
+
+
+@pytest.mark.parametrize("flags", [(), SPREAD, ("--save", "")], ids=["one", "spread", "no-wal"])
+def test_the_final_save_refuses_every_kind_of_write(
+    tmp_path: Path, preload: Preload, flags: tuple[str, ...]
+) -> None:
+    writes = """SET a 2; DEL a; DEL a b c; MSET a 2 b 2 c 2; MSETNX x 1 y 1; RENAME a z; FLUSHALL;
+        FLUSHDB; MOVE a 1; BLPOP list 1; BLPOP none list 1; LMOVE list to LEFT LEFT; EXPIRE a 0;
+        SORT list STORE to; EVAL redis.call('del','a') 0; EVAL redis.call('del',KEYS[2]) 2 b a;
+        SWAPDB 0 1; FUNCTION FLUSH; MULTI, DEL a, DEL b, EXEC"""
+    library = "#!lua name=lib\nredis.register_function('f', function() end)"
+    with running(tmp_path, *flags, program=[*preload.prefix, *OURS]) as server:
+        server.client.call_all(
+            [("SET", "a", 1), ("RPUSH", "list", 1), ("FUNCTION", "LOAD", library)]
+        )
+        assert hold_save(server, preload, 1, "SHUTDOWN", "SAVE")
+        for write in writes.split(";"):
+            with pytest.raises(Refused, match="READONLY"):
+                print(write, server.client.call_all([it.split() for it in write.split(", ")]))
+        assert (server("MGET a b"), server("DBSIZE")) == ([b"1", None], b"2")
+        server.stop("SHUTDOWN NOSAVE")
+
+
+@pytest.mark.parametrize("flags", [(), SPREAD], ids=["one", "spread"])
+def test_the_final_file_has_every_answered_write(tmp_path: Path, flags: tuple[str, ...]) -> None:
+    def write(port: int, name: int) -> int:
+        count = 0
+        with contextlib.suppress(Refused, OSError), contextlib.closing(Client(port)) as client:
+            while client.call("MSETNX", f"a{name}:{count}", 1, f"b{name}:{count}", 1):
+                count += 1
+        return count
+
+    with ThreadPoolExecutor(4) as pool, running(tmp_path, *flags) as server:
+        counts = pool.map(write, [server.port] * 4, range(4))
+        assert until(PATIENCE, lambda: server("EXISTS a3:50") == b"1")
+        server.stop()
+        assert ask_file(tmp_path / "dump.rdb", "DBSIZE") == b"%d" % (2 * sum(counts))
+
+
+def test_an_endless_script_does_not_prevent_the_final_save(tmp_path: Path) -> None:
+    with running(tmp_path, "--busy-reply-threshold", "10") as server:
+        server("SET state new")
+        server.client.socket.sendall(encode("EVAL", "while true do end", 1, "state"))
+        with contextlib.closing(Client(server.port)) as other, pytest.raises(Refused, match="BUSY"):
+            until(PATIENCE, lambda: not other.call("GET", "state"))
+        server.stop()
+    assert ask_file(tmp_path / "dump.rdb") == b"new"
+
+
+def test_a_save_leaves_the_space_of_the_wal_and_its_failure_stops_nothing(small_disk: Path) -> None:
+    (small_disk / "dump.rdb").write_bytes(OLD_FILE)
+    with running(small_disk) as server:
+        for key in range(40):
+            server.client.call("SET", key, os.urandom(100_000))
+        (small_disk / "other").write_bytes(bytes(35 << 20))
+        server.client.call("CONFIG", "SET", "save", "1 1")
+        server.wait_for("last_bgsave_status", "err")
+        before = server("LASTSAVE")
+        for line in ("SAVE", "SHUTDOWN SAVE"):
+            with pytest.raises(Refused, match="log needs"):
+                server(line)
+            assert (server("SET state new"), server("LASTSAVE")) == (b"OK", before)
+        server.stop()
+        assert "cannot save" in server.log.read_text()
+    assert (small_disk / "dump.rdb").read_bytes() == OLD_FILE
+    (small_disk / "other").unlink()
+    with running(small_disk) as server:
+        server("SAVE")
+    assert ask_file(small_disk / "dump.rdb") == b"new"
+
+
+@pytest.mark.parametrize("points", ["", "900 1"])
+def test_a_disk_without_a_free_byte_keeps_the_old_file(small_disk: Path, points: str) -> None:
+    (small_disk / "dump.rdb").write_bytes(OLD_FILE)
+    with running(small_disk, "--save", points) as server:
+        server("SET state new")
+        with pytest.raises(OSError, match="No space"):
+            (small_disk / "other").write_bytes(bytes(64 << 20))
+        with pytest.raises(Refused, match="space"):
+            server("SAVE")
+        assert (small_disk / "dump.rdb").read_bytes() == OLD_FILE
+        (small_disk / "other").unlink()
+        server.stop("SHUTDOWN SAVE")
+    assert ask_file(small_disk / "dump.rdb") == b"new"
