@@ -2,6 +2,8 @@
 
 import contextlib
 import os
+import re
+import resource
 import shlex
 import subprocess
 from collections.abc import Iterator
@@ -215,6 +217,17 @@ def test_a_rewrite_fails_if_a_restart_would_not_follow_it(
     assert file.read_text() == ""
 
 
+def test_a_rewrite_without_space_leaves_the_old_file(file: Path) -> None:
+    text = "# a comment\n" * 10_000
+    file.write_text(text)
+    with server(file, "--save ''") as ours:
+        [pid] = re.findall(rb"process_id:(\d+)", ours("INFO server"))
+        resource.prlimit(int(pid), resource.RLIMIT_FSIZE, (50_000, 50_000))
+        assert "too large" in ours("CONFIG REWRITE")
+    assert file.read_text() == text
+    assert not list(file.parent.glob("*.tmp"))
+
+
 def test_a_rewrite_needs_the_file(file: Path) -> None:
     with server(file, "--save ''") as ours:
         assert ours("CONFIG REWRITE") == OK
@@ -244,6 +257,17 @@ def test_renamed_commands_reply_as_in_redis(file: Path, options: str) -> None:
             found = [session.reply() for _ in range(3)] + session.call_all(commands)
             replies.append([it.split()[:2] if isinstance(it, str) else it for it in found])
     assert [(ours, theirs) for ours, theirs in zip(*replies, strict=True) if ours != theirs] == []
+
+
+def test_renames_apply_while_a_script_is_busy(file: Path) -> None:
+    file.write_text("rename-command SCRIPT s\nrename-command SHUTDOWN ''\nlua-time-limit 10")
+    with server(file) as ours, contextlib.closing(Session(ours.socket.getpeername()[1])) as other:
+        other.socket.sendall(encode("EVAL", "while true do end", 0))
+        assert until(PATIENCE, lambda: str(ours("GET k")).startswith("BUSY"))
+        assert ours("SHUTDOWN NOSAVE").startswith(UNKNOWN)
+        assert ours("SCRIPT KILL").startswith(UNKNOWN)
+        assert ours("s KILL") == OK
+        assert "killed" in other.reply()
 
 
 def test_own_commands_do_not_replace_renamed_ones(file: Path) -> None:
