@@ -104,12 +104,13 @@ def test_config_set_accepts_and_reports_values_as_the_reference(file: Path, prog
 
 
 def test_a_refused_change_gives_advice_and_changes_nothing(file: Path) -> None:
-    with server(file, "--save ''") as ours:
+    with server(file, "--save '' --dbfilename ''") as ours:
         before = ours.settings()
         for change, advice in [
             ("bind 127.0.0.2", "restart"),
             ("tls-auth-clients no", "restart"),
             ("appendonly yes", "restart"),
+            ("save '60 1'", "restart"),
             ("min-slaves-to-write 1", "three nodes"),
             ("dir /", "protected"),
             ("databases 2", "immutable"),
@@ -228,6 +229,13 @@ def test_a_rewrite_without_space_leaves_the_old_file(file: Path) -> None:
     assert not list(file.parent.glob("*.tmp"))
 
 
+def test_saved_keys_outlive_rewrites_that_turn_save_off_and_on(file: Path) -> None:
+    for count, points in enumerate(["", "60 1", "60 1"], 1):
+        with server(file) as ours:
+            assert int(ours("INCR n")) == count
+            assert ours("CONFIG SET save", points) == ours("SAVE") == ours("CONFIG REWRITE") == OK
+
+
 def test_a_rewrite_needs_the_file(file: Path) -> None:
     with server(file, "--save ''") as ours:
         assert ours("CONFIG REWRITE") == OK
@@ -280,12 +288,14 @@ def test_own_commands_do_not_replace_renamed_ones(file: Path) -> None:
             assert ours(f"PICCOLO.{line}").startswith(UNKNOWN)
         assert ours("PICCOLO.JSON.DEL k ''").startswith("WRONGTYPE")
         assert ours("PICCOLO.RESTORE SETTING timeout=1").startswith("NOPERM")
+        assert ours("SAVE") == OK
 
 
 def test_an_rdb_file_loads_although_its_commands_are_disabled(file: Path) -> None:
     file.with_name("dump.rdb").write_bytes(b"REDIS0009\0\x01k\x01v\xff" + bytes(8))
-    names = ["SET", "RESTORE", "CONFIG", "SAVE", "SELECT", "DEBUG"]
+    names = ["SET", "RESTORE", "CONFIG", "SAVE", "SELECT", "SYNC", "DEBUG"]
     file.write_text("".join(f"rename-command {name} ''\n" for name in names))
     with server(file) as ours:
         assert ours("SET k w").startswith(UNKNOWN)
         assert ours("GET k") == b"v"
+        assert ours("SYNC").startswith(UNKNOWN)

@@ -22,6 +22,9 @@ const NOT_REPEATABLE: &str = "loadmodule rename-command user";
 /// A further line of these adds to the earlier ones.
 const CUMULATIVE: &str = "client-output-buffer-limit save";
 
+const WAL_KEPT_WARNING: &str = "the write-ahead log stays on, because the RDB file may be older: \
+    to turn it off, remove that file and the line with piccolo-data-dir";
+
 /// The new lines for each [`key`]; none to remove it.
 type Edits = BTreeMap<String, Vec<Directive>>;
 
@@ -52,6 +55,16 @@ impl Rewriter {
         let next: Vec<_> =
             self.directives.iter().chain(edits.values().flatten()).cloned().collect();
         let next = translate(&next, &self.dir, 1)?;
+        // Without its WAL, the server would refuse to start from an RDB file that may be older.
+        if next.given.data_dir.is_none()
+            && next.files.dump().is_file()
+            && let Some(path) = translate(&self.directives, &self.dir, 1)?.given.data_dir
+        {
+            let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+            let line = directive("piccolo-data-dir", name)?;
+            edits.insert(key(&line), vec![line]);
+            tracing::warn!("CONFIG REWRITE: {WAL_KEPT_WARNING}");
+        }
         if next.given.acl_file.is_none() {
             edits.extend(self.user_edits(&next.settings.users, running)?);
         }

@@ -30,6 +30,8 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> BTreeMap<St
         let name = directive.name();
         let given = recorded.get(name).map_or(directive.default, String::as_str);
         let value = match (name, all.get(name).filter(|_| directive.effect != Effect::Irrelevant)) {
+            // `piccolo-sync` may have overridden the directive.
+            ("appendfsync", Some(own)) if own != directive.default.as_bytes() => own.clone(),
             // The node's own values of these mean something else, or have another format.
             ("appendfsync" | "appendonly" | "bind" | "dir" | "save", _) | (_, None) => text(given),
             ("loglevel", Some(level)) => text(redis_log_level(level, given)),
@@ -73,6 +75,7 @@ pub(super) fn parse(
         ("appendonly", _) if value == "yes" && context.settings.disk.is_none() => {
             Err(NO_WAL_ERROR.to_owned())
         }
+        ("save", _) if !value.is_empty() && !can_save(context) => Err(NO_WAL_ERROR.to_owned()),
         ("proto-max-bulk-len", _) => match value.parse() {
             Ok(bytes @ ..=VALUE_BYTES_MAX) => Ok(Some(Setting::ValueBytesMax(bytes))),
             _ => Err(format!("argument must be at most {VALUE_BYTES_MAX}: split larger values")),
@@ -119,6 +122,10 @@ pub(super) fn running_config(context: &Context) -> Option<RunningConfig> {
         users: users.shared.current().users().cloned().collect(),
         node_passwords: users.defaults.node_passwords.clone(),
     })
+}
+
+fn can_save(context: &Context) -> bool {
+    context.settings.disk.is_some() || context.node_state().rdb.saves().is_some()
 }
 
 fn redis_log_level(level: &[u8], given: &str) -> &'static str {
