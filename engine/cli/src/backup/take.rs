@@ -113,7 +113,7 @@ impl<'a> Backup<'a> {
             streams: Streams::default(),
             shards: BTreeMap::new(),
             opened_streams: BTreeMap::new(),
-            starts: SlotStarts::default(),
+            starts: SlotStarts::new(),
             overflow_counts: BTreeMap::new(),
             flushed: FlushedDatabases::default(),
             attempt: 0,
@@ -155,7 +155,7 @@ impl<'a> Backup<'a> {
 
     /// Comes between the scan and the cut, which fails if the cluster was replaced meanwhile.
     fn add_origin(&mut self) -> Result<(), BackupError> {
-        let eras: Vec<u8> = self.starts.eras.values().flatten().copied().collect();
+        let eras: Vec<u8> = self.starts.eras.iter().flatten().flatten().copied().collect();
         let history = rapidhash::v3::rapidhash_v3(&eras) as u32;
         let origin = Origin { history, cluster: self.node.cluster()? };
         self.writer.add_section(SectionKind::Origin, origin.encode());
@@ -304,18 +304,24 @@ impl<'a> Backup<'a> {
     }
 }
 
-#[derive(Default)]
+/// By slot number. With maps, a backup of few keys would spend most of its time here.
 struct SlotStarts {
     /// Each slot's cluster and era when the backup began.
-    eras: BTreeMap<Slot, Vec<u8>>,
+    eras: Vec<Option<Vec<u8>>>,
     /// The streams in which each slot has started since the last cut.
-    streams: BTreeMap<Slot, Vec<u64>>,
+    streams: Vec<Vec<u64>>,
 }
 
 impl SlotStarts {
+    fn new() -> Self {
+        let count = Slot::COUNT.into();
+        Self { eras: vec![None; count], streams: vec![Vec::new(); count] }
+    }
+
     fn add(&mut self, stream: u64, start: &Piece<'_>) -> Result<(), BackupError> {
-        let era = self.eras.entry(start.slot).or_insert_with(|| start.records.to_vec());
-        let streams = self.streams.entry(start.slot).or_default();
+        let index = usize::from(start.slot.number());
+        let era = self.eras[index].get_or_insert_with(|| start.records.to_vec());
+        let streams = &mut self.streams[index];
         streams.push(stream);
         if era != start.records {
             Err(BackupError::Recovered(start.slot))

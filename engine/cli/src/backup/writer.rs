@@ -54,12 +54,13 @@ impl<W: Write> Writer<W> {
     }
 
     pub(super) fn add(&mut self, stream: u64, piece: &Piece<'_>) -> io::Result<()> {
-        let copy = self.copies.entry((stream, piece.slot)).or_default();
-        self.buffered_bytes -= copy.buffer.len();
         if piece.kind == PieceKind::Start {
-            *copy = SlotCopy::default();
+            let earlier = self.copies.remove(&(stream, piece.slot));
+            self.buffered_bytes -= earlier.map_or(0, |it| it.buffer.len());
             return Ok(());
         }
+        let copy = self.copies.entry((stream, piece.slot)).or_default();
+        self.buffered_bytes -= copy.buffer.len();
         copy.buffer.extend(piece.header());
         copy.buffer.extend_from_slice(piece.records);
         if piece.kind == PieceKind::Chunk || copy.buffer.len() >= BLOCK_BYTES_TARGET {

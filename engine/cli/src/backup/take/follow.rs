@@ -167,7 +167,7 @@ impl Backup<'_> {
     fn restarted_slots(&self, last: &LastCut) -> Result<SlotSet, BackupError> {
         let mut restarted = SlotSet::default();
         for (stream, slot) in self.copies() {
-            if self.starts.streams.get(&slot).is_some_and(|it| it.contains(&stream)) {
+            if self.starts.streams[usize::from(slot.number())].contains(&stream) {
                 restarted.insert(slot);
             } else if !last.copies.contains(&(stream, slot)) {
                 return Err(BackupError::Restarts(slot));
@@ -180,7 +180,7 @@ impl Backup<'_> {
     fn begin_segment(&mut self) {
         self.streams.retain(|id| self.shards.contains_key(id));
         self.opened_streams.retain(|id, _| self.shards.contains_key(id));
-        self.starts.streams.clear();
+        self.starts.streams.iter_mut().for_each(Vec::clear);
         self.overflow_counts.clear();
         (self.progress, self.flushed) = Default::default();
         self.next_attempt = Deadline::after(CUT_INTERVAL);
