@@ -21,7 +21,7 @@ use crate::{AuthClients, Certificate, Error, FileProblem, Files};
 pub struct Credentials {
     pub(crate) identity: Option<Identity>,
     pub(crate) ca: Option<Arc<Trust>>,
-    suites: Suites,
+    pub(crate) suites: Suites,
 }
 
 impl Credentials {

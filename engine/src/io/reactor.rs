@@ -493,7 +493,7 @@ impl Reactor {
         match (&self.pod, &self.saver) {
             (Some(pod), _) => pod.on_stop_signal(),
             (_, Some(saver)) if self.has_all_keys() && saver.saves_for(signal) => {
-                self.abort_long_scripts()
+                self.abort_long_scripts();
             }
             _ => self.stop(now),
         }

@@ -164,7 +164,7 @@ impl<'a> Translator<'a> {
                     match self.set_row(directive, row(flag).expect("the table names rows")) {
                         // Release 0.5.0 starts with any value of these.
                         Err(Refusal(why)) if name.starts_with("stream-") => {
-                            self.notes.warnings.push(why)
+                            self.notes.warnings.push(why);
                         }
                         outcome => outcome?,
                     }
