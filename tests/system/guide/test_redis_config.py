@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.nodes import Redis, running
 from tests.harness.ports import reserved_ports
 from tests.harness.project import PICCOLO
 from tests.harness.resp import Client, Refused, encode
@@ -299,3 +300,15 @@ def test_an_rdb_file_loads_although_its_commands_are_disabled(file: Path) -> Non
         assert ours("SET k w").startswith(UNKNOWN)
         assert ours("GET k") == b"v"
         assert ours("SYNC").startswith(UNKNOWN)
+
+
+def test_a_disabled_command_stays_denied_under_serve(file: Path) -> None:
+    file.write_text("rename-command FLUSHALL ''\nuser a on >p ~* +@all\npiccolo-data-dir data")
+    data = file.with_name("data")
+    with server(file) as ours:
+        assert [b"-flushall" in line for line in ours("ACL LIST")] == [True, True]
+        assert until(PATIENCE, (data / "users").exists)
+    with reserved_ports(1) as [port]:
+        flags = ["--standalone", "--shards=1", f"--client=127.0.0.1:{port}", f"--data-dir={data}"]
+        with running(Redis("serve", [PICCOLO, "serve", *flags], port, file.parent)):
+            assert Session(port)("FLUSHALL").startswith("NOPERM")

@@ -95,8 +95,8 @@ pub(crate) fn translate(
     translator.check_modules()?;
     let port = translator.set_listeners()?;
     let files = translator.set_persistence(port)?;
-    translator.set_users()?;
     translator.rename_commands()?;
+    translator.set_users()?;
     translator.set_limits(cores)?;
     translator.set_log()?;
     translator.set_own_flags()?;

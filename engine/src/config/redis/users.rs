@@ -7,6 +7,9 @@ use piccolo_command::acl::{Passwords, RuleDefaults, Sha256, User, file};
 use super::translate::Translator;
 use super::{Directive, Refusal};
 
+/// The default user of a node that has no others.
+const DEFAULT_RULES: &str = "on requirepass ~* &* +@all";
+
 impl Translator<'_> {
     pub(super) fn rename_commands(&mut self) -> Result<(), Refusal> {
         for rename in self.each("rename-command") {
@@ -49,9 +52,26 @@ impl Translator<'_> {
         {
             self.warn(password, warning);
         }
-        let lines = rules_by_name.iter().map(|(name, it)| format!("user {name} {it}\n"));
+        let denials = self.denials();
+        if !denials.is_empty() {
+            rules_by_name.entry("default").or_insert_with(|| DEFAULT_RULES.to_owned());
+        }
+        let lines = rules_by_name.iter().map(|(name, it)| format!("user {name} {it}{denials}\n"));
         self.settings.users.extend(lines);
         Ok(())
+    }
+
+    /// A rule against each disabled command, each after a space. `piccolo serve` keeps the users of
+    /// the data directory, so these commands stay denied when the node grows into a cluster.
+    fn denials(&self) -> String {
+        let pairs = self.each("rename-command").into_iter().map(|it| &it.values[..]);
+        let (disabled, renamed): (Vec<_>, Vec<_>) = pairs.partition(|it| it[1].is_empty());
+        let renamed = renamed.concat();
+        let names = disabled.iter().map(|it| it[0].as_str()).filter(|name| {
+            !name.contains(char::is_whitespace)
+                && !renamed.iter().any(|it| it.eq_ignore_ascii_case(name))
+        });
+        names.flat_map(|name| [" -", name]).collect()
     }
 }
 
