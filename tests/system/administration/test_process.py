@@ -59,6 +59,8 @@ def test_the_first_denied_client_is_logged(tmp_path: Path) -> None:
             for _ in range(4):
                 with pytest.raises(Refused, match="DENIED"):
                     Client(server.port, host.address).call("PING")
+            with pytest.raises(Refused, match="DENIED"):
+                Client(server.port, host.address).reply()
             server.stop()
             [line] = [it for it in server.log.read_text().splitlines() if "mode denied" in it]
             assert host.address in line

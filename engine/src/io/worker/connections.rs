@@ -161,7 +161,8 @@ impl Connections {
             self.sockets.resize_with(index + 1, || None);
         }
         if matches!(socket.layer, Layer::Undecided) {
-            self.handshakes.on_opened(&mut socket);
+            let is_refused = !socket.is_peer_link && !shard.output(connection_id).is_empty();
+            self.handshakes.on_opened(&mut socket, is_refused);
         }
         if socket.is_clear_text() {
             shard.use_vectored_writes(connection_id);

@@ -65,10 +65,13 @@ impl Handshakes {
     }
 
     /// Starts the timeout of a new connection. Where clear text is accepted, a client may stay
-    /// silent, so its timeout starts with its first byte.
-    pub(super) fn on_opened(&mut self, socket: &mut Socket) {
+    /// silent, so its timeout starts with its first byte. A refusal waits for that byte only if it
+    /// is likely to start TLS.
+    pub(super) fn on_opened(&mut self, socket: &mut Socket, is_refused: bool) {
         if !self.accepts_clear_text(socket) {
             self.start_timeout(socket);
+        } else if is_refused && (socket.is_exempt_from_tls || self.tls.current().is_none()) {
+            self.use_clear_text(socket);
         }
     }
 
