@@ -112,8 +112,9 @@ def test_a_refused_change_gives_advice_and_changes_nothing(file: Path) -> None:
             ("tls-auth-clients no", "restart"),
             ("appendonly yes", "restart"),
             ("save '60 1'", "restart"),
+            ("shutdown-on-sigterm save", "restart"),
             ("min-slaves-to-write 1", "three nodes"),
-            ("dir /", "protected"),
+            ("dir /", "restart"),
             ("databases 2", "immutable"),
             ("maxmemory-samples 0", "between 1 and 64"),
             ("lazyfree-lazy-expire 1", "'yes' or 'no'"),
@@ -133,6 +134,25 @@ def test_a_value_without_its_effect_gets_a_warning(file: Path) -> None:
         assert "prefixes" in ours("SELECT 32")
         for text in ["only 0 to 31", "line: maxmemory-policy: LRU", "SET hz: has no effect"]:
             assert is_logged(file, text)
+        assert ours("CONFIG SET appendfsync always set-max-intset-entries 1") == OK
+        assert is_logged(file, "only with `appendonly yes`")
+        assert is_logged(file, "fixed limits: remove this")
+
+
+@pytest.mark.parametrize("policy", ["always", "everysec"])
+def test_config_set_keeps_the_policy_of_piccolo_sync(file: Path, policy: str) -> None:
+    with server(file, f"--appendfsync no --piccolo-sync {policy}") as ours:
+        for change in ["appendonly yes", "appendonly no", f"appendfsync {policy}"]:
+            assert ours(f"CONFIG SET {change}") == OK
+            assert ours.settings()["appendfsync"] == policy
+        assert "piccolo-sync" in ours("CONFIG SET appendfsync no")
+
+
+def test_rewrites_save_an_option_once(file: Path) -> None:
+    for _ in range(2):
+        with server(file, "--save 60 1") as ours:
+            assert ours("CONFIG SET cluster-databases 16") == ours("CONFIG REWRITE") == OK
+    assert file.read_text().count("save 60 1") == 1
 
 
 @pytest.mark.parametrize("program", [OURS, *REFERENCES])

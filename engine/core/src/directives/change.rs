@@ -64,7 +64,9 @@ impl Change {
                 Err("this needs a restart: change the file or the option, and restart the server"
                     .into())
             }
-            Self::Protected => Err("can't set protected config".into()),
+            Self::Protected => {
+                Err("can't set protected config: change the file or the option, and restart".into())
+            }
             Self::Immutable | Self::NoValue | Self::OfRow => {
                 Err("can't set immutable config".into())
             }

@@ -14,6 +14,7 @@ const LONG: Change = range(0, i64::MAX);
 const PORT: Change = range(0, 65535);
 const TEXT: Change = Plain(Syntax::Text);
 const SHUTDOWN: Change = Words(&["default", "save", "nosave", "now", "force", "safe", "failover"]);
+const FIXED_ENCODINGS: &str = "has no effect, because encodings have fixed limits: remove this";
 
 /// Every directive. A row that names no effect has none.
 #[rustfmt::skip]
@@ -222,18 +223,21 @@ pub static TABLE: &[Definition] = &[
     row("array-slice-size", "4096", range(256, 65536)).not_portable(),
     row("array-sparse-kmax", "10", range(0, 256)).not_portable(),
     row("array-sparse-kmin", "5", range(0, 256)).not_portable(),
-    row("hash-max-listpack-entries hash-max-ziplist-entries", "512", LONG),
-    row("hash-max-listpack-value hash-max-ziplist-value", "64", Bytes(0)),
+    row("hash-max-listpack-entries hash-max-ziplist-entries", "512", LONG)
+        .differs(FIXED_ENCODINGS),
+    row("hash-max-listpack-value hash-max-ziplist-value", "64", Bytes(0))
+        .differs(FIXED_ENCODINGS),
     row("hash-seed", "", Immutable).not_portable(),
     row("hll-sparse-max-bytes", "3000", Bytes(0)),
     row("list-compress-depth", "0", INT),
-    row("list-max-listpack-size list-max-ziplist-size", "-2", range(-INT_MAX - 1, INT_MAX)),
+    row("list-max-listpack-size list-max-ziplist-size", "-2", range(-INT_MAX - 1, INT_MAX))
+        .differs(FIXED_ENCODINGS),
     row("list-max-ziplist-entries", "512", Immutable).not_portable(),
     row("list-max-ziplist-value", "64", Immutable).not_portable(),
     row("sanitize-dump-payload", "no", one_of(&["no", "yes", "clients"])),
-    row("set-max-intset-entries", "512", LONG),
-    row("set-max-listpack-entries", "128", LONG),
-    row("set-max-listpack-value", "64", LONG),
+    row("set-max-intset-entries", "512", LONG).differs(FIXED_ENCODINGS),
+    row("set-max-listpack-entries", "128", LONG).differs(FIXED_ENCODINGS),
+    row("set-max-listpack-value", "64", LONG).differs(FIXED_ENCODINGS),
     row("stream-idmp-duration", "100", range(1, 86400)).not_portable()
         .differs("set this for each stream with XCFGSET"),
     row("stream-idmp-maxsize", "100", range(1, 10000)).not_portable()
@@ -241,8 +245,10 @@ pub static TABLE: &[Definition] = &[
     row("stream-node-max-bytes", "4096", OfRow).setting("stream-node-max-bytes"),
     row("stream-node-max-entries", "100", OfRow).setting("stream-node-max-entries"),
     row("vset-force-single-threaded-execution", "no", YesOrNo).not_portable(),
-    row("zset-max-listpack-entries zset-max-ziplist-entries", "128", LONG),
-    row("zset-max-listpack-value zset-max-ziplist-value", "64", Bytes(0)),
+    row("zset-max-listpack-entries zset-max-ziplist-entries", "128", LONG)
+        .differs(FIXED_ENCODINGS),
+    row("zset-max-listpack-value zset-max-ziplist-value", "64", Bytes(0))
+        .differs(FIXED_ENCODINGS),
 
     // Memory management.
     row("active-defrag-cycle-max", "25", range(1, 99)),

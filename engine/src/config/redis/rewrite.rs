@@ -81,6 +81,8 @@ impl Rewriter {
             if is_among(CUMULATIVE, &option.name) {
                 let lines = self.with_key(&option.name).filter(|it| it.source != Source::Arguments);
                 let lines = edits.entry(key(option)).or_insert_with(|| lines.cloned().collect());
+                // An earlier run may have saved the same option.
+                lines.retain(|it| it.values != option.values);
                 lines.push(option.clone());
             } else if !is_among(NOT_REPEATABLE, &option.name) {
                 edits.insert(key(option), vec![option.clone()]);

@@ -231,6 +231,8 @@ impl<'a> Translator<'a> {
             let definition = find(name).filter(|it| it.change != Change::NoValue)?;
             Some(((*name).to_owned(), definition.reported(&directive.values.join(" "))))
         });
+        let sync = self.nonempty(RedisSettings::SYNC_OVERRIDE);
+        let reported = reported.chain(sync.map(|it| (it.name.clone(), it.values.concat())));
         let files = RedisFiles {
             dir: self.dir.to_owned(),
             dbfilename: self.file_name("dbfilename")?,

@@ -327,15 +327,14 @@ fn check_fixed(
         let is_number = number::parse_i64(value).is_some() || parse_memory_size(value).is_some();
         return Some(if is_number { Ok(()) } else { Err(NOT_AN_INTEGER_ERROR) });
     }
-    let is_own = all(context, listener_kind).iter().any(|it| it.0 == name && it.1 == value);
-    Some(
-        if directives::all(context, listener_kind).get(name)? == value || name == "bind" && is_own {
-            Ok(())
-        } else if config_row(name).and_then(Row::stored_name).is_some() && !is_redis_server(context)
-        {
-            Err("use `piccolo config set`")
-        } else {
-            Err("can't set immutable config")
-        },
-    )
+    // Release 0.5.0 reports and accepts the node's own values of these.
+    let is_own = matches!(name, "bind" | "cluster-databases")
+        && all(context, listener_kind).iter().any(|it| it.0 == name && it.1 == value);
+    Some(if directives::all(context, listener_kind).get(name)? == value || is_own {
+        Ok(())
+    } else if config_row(name).and_then(Row::stored_name).is_some() && !is_redis_server(context) {
+        Err("use `piccolo config set`")
+    } else {
+        Err("can't set immutable config")
+    })
 }

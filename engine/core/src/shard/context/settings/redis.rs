@@ -21,6 +21,10 @@ pub struct RedisSettings {
 }
 
 impl RedisSettings {
+    /// The directive that sets the fsync policy whatever `appendonly` and `appendfsync` say.
+    #[doc(hidden)]
+    pub const SYNC_OVERRIDE: &str = "piccolo-sync";
+
     /// `directives` has names in lower case, with their values for CONFIG GET; `piccolo serve` has
     /// none. `modified_unix_seconds` tells when the RDB file `dump` was written, if it exists.
     pub fn new(
@@ -48,6 +52,11 @@ impl RedisSettings {
     #[doc(hidden)]
     pub fn directive(&self, name: &str) -> String {
         self.directives().get(name).cloned().unwrap_or_default()
+    }
+
+    /// Whether `appendonly` and `appendfsync` choose the fsync policy, and not `--sync`.
+    pub(crate) fn follows_appendfsync(&self) -> bool {
+        self.is_redis_server && !self.directives().contains_key(Self::SYNC_OVERRIDE)
     }
 
     /// Whether the RDB file exists now. This asks the file system, so only a save calls it.

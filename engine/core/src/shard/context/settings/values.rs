@@ -156,9 +156,8 @@ impl Setting {
 impl Settings {
     fn set_append(&mut self, is_on: bool, policy: SyncPolicy) {
         (self.is_append_only, self.append_fsync) = (is_on, policy);
-        // `piccolo serve` keeps the policy of `--sync`, even in the directory of a Redis.
         if let Some(disk) = &mut self.disk
-            && self.redis.as_ref().is_some_and(|it| it.is_redis_server)
+            && self.redis.as_ref().is_some_and(RedisSettings::follows_appendfsync)
         {
             disk.sync = if is_on { policy } else { SyncPolicy::default() };
         }

@@ -21,6 +21,7 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> BTreeMap<St
     let own = super::all(context, listener_kind).into_iter();
     let mut all: BTreeMap<_, _> = own.map(|(name, value)| (name.to_owned(), value)).collect();
     let Some(redis) = &context.settings.redis else { return all };
+    let follows_appendfsync = redis.follows_appendfsync();
     let recorded = redis.directives();
     if !redis.is_redis_server {
         all.extend(recorded.iter().map(|(name, value)| (name.clone(), text(value))));
@@ -29,9 +30,9 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> BTreeMap<St
     for directive in TABLE.iter().filter(|it| it.change != Change::NoValue) {
         let name = directive.name();
         let given = recorded.get(name).map_or(directive.default, String::as_str);
-        let value = match (name, all.get(name).filter(|_| directive.effect != Effect::Irrelevant)) {
-            // `piccolo-sync` may have overridden the directive.
-            ("appendfsync", Some(own)) if own != directive.default.as_bytes() => own.clone(),
+        let has_effect = !matches!(directive.effect, Effect::Irrelevant | Effect::Differs { .. });
+        let value = match (name, all.get(name).filter(|_| has_effect)) {
+            ("appendfsync", Some(own)) if !follows_appendfsync => own.clone(),
             // The node's own values of these mean something else, or have another format.
             ("appendfsync" | "appendonly" | "bind" | "dir" | "save", _) | (_, None) => text(given),
             ("loglevel", Some(level)) => text(redis_log_level(level, given)),
@@ -76,6 +77,14 @@ pub(super) fn parse(
             Err(NO_WAL_ERROR.to_owned())
         }
         ("save", _) if !value.is_empty() && !can_save(context) => Err(NO_WAL_ERROR.to_owned()),
+        ("shutdown-on-sigint" | "shutdown-on-sigterm", _)
+            if value.split(' ').any(|it| it == "save") && !can_save(context) =>
+        {
+            Err(NO_WAL_ERROR.to_owned())
+        }
+        ("appendfsync", _) if context.settings.redis.iter().any(|it| !it.follows_appendfsync()) => {
+            Err("piccolo-sync overrides it: change that, and restart the server".to_owned())
+        }
         ("proto-max-bulk-len", _) => match value.parse() {
             Ok(bytes @ ..=VALUE_BYTES_MAX) => Ok(Some(Setting::ValueBytesMax(bytes))),
             _ => Err(format!("argument must be at most {VALUE_BYTES_MAX}: split larger values")),
@@ -96,6 +105,9 @@ pub(super) fn record(context: &Context, name: &[u8], value: &[u8]) -> Option<Str
             _ if value == directive.default || previous == Some(value) => None,
             Effect::Irrelevant => Some("has no effect"),
             Effect::Differs { how } => Some(how),
+            _ if name == "appendfsync" && redis.directive("appendonly") != "yes" => {
+                Some("applies only with `appendonly yes`")
+            }
             _ => None,
         }
     } else {
