@@ -191,11 +191,13 @@ fn find_dump(files: &RedisFiles) -> Result<Option<Dump>, RedisDirectoryError> {
 }
 
 /// The link from [`DumpFile::link_as_aof`]. Copying a backup over the RDB file changes it too.
+/// Once Redis 6 has appended commands, it is no valid RDB file, and belongs to that server.
 fn find_own_aof(files: &RedisFiles, markers: Markers<'_>) -> Option<PathBuf> {
     let aof = Dump::find(&files.dir.join(&files.appendfilename)).ok()??;
     let inode = |path: &Path| path.symlink_metadata().ok().map(|it| it.ino());
-    let is_link = markers.exists(SAVED) && inode(&aof.path) == inode(&files.dump());
-    (is_link || markers.has(SAVED, &aof.fingerprint).ok()?).then_some(aof.path)
+    let is_link = inode(&aof.path) == inode(&files.dump());
+    let is_saved = markers.has(SAVED, &aof.fingerprint).ok()?;
+    (is_saved || is_link && verify(&aof.path).is_ok()).then_some(aof.path)
 }
 
 /// Renames the data directory if `dump` has replaced a file with all of its data: Redis has run

@@ -10,7 +10,7 @@ import pytest
 from tests.harness.nodes import cluster
 from tests.harness.project import PICCOLO, ROOT
 from tests.harness.redis_directory import OLD_FILE, OURS, VALKEY, NotStarted, ask_file, running
-from tests.harness.resp import Refused
+from tests.harness.resp import Refused, encode
 from tests.harness.waiting import PATIENCE
 
 LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 7 end)"
@@ -69,6 +69,22 @@ def test_with_an_aof_each_turn_has_all_keys_or_is_refused(tmp_path: Path) -> Non
         shutil.rmtree(tmp_path / obstacle)
     with running(tmp_path, *flags) as server:
         assert server("GET n") == b"3"
+
+
+def test_the_link_as_aof_is_removed_only_if_it_has_no_commands(tmp_path: Path) -> None:
+    flags, aof = ("--appendonly", "yes"), tmp_path / "appendonly.aof"
+    with running(tmp_path, *flags) as server:
+        server.stop()
+    (tmp_path / "dump.rdb").write_bytes(OLD_FILE)
+    shutil.rmtree(tmp_path / "dump.rdb.piccolo")
+    with running(tmp_path, *flags) as server:
+        assert server("GET state") == b"old"
+        server.stop()
+    # Redis 6 appends to the file that it has loaded.
+    aof.write_bytes(aof.read_bytes() + encode("SET", "state", "new"))
+    with pytest.raises(NotStarted, match="AOF"), running(tmp_path, "--save", ""):
+        pass
+    assert aof.exists()
 
 
 def test_a_backup_is_loaded_only_if_it_is_whole_and_no_write_is_unsaved(tmp_path: Path) -> None:
