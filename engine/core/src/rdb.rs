@@ -5,7 +5,7 @@ pub mod downloads;
 pub mod saves;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{MutexGuard, OnceLock};
 use std::task::Waker;
 
@@ -24,6 +24,8 @@ pub struct RdbRequests {
     saves: OnceLock<Latest<Saves>>,
     downloads: Latest<VecDeque<Download>>,
     refuses_writes: AtomicBool,
+    /// The shards whose changes arrive faster than an export reads them.
+    pub(crate) shards_delaying_writes: AtomicUsize,
 }
 
 impl RdbRequests {

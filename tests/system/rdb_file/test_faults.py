@@ -119,6 +119,18 @@ def test_the_final_file_has_every_answered_write(tmp_path: Path, flags: tuple[st
         assert ask_file(tmp_path / "dump.rdb", "DBSIZE") == b"%d" % (2 * sum(counts))
 
 
+def test_a_save_succeeds_although_clients_write_faster(tmp_path: Path) -> None:
+    with running(tmp_path, "--save", "", "--io-threads", "2") as server:
+        load = f"redis-benchmark -p {server.port} -t set -d 200000 -r 20 -c 30 -P 4 -l"
+        with subprocess.Popen(load.split(), stdout=subprocess.DEVNULL) as writers:
+            try:
+                assert until(PATIENCE, lambda: server("DBSIZE") == b"20")
+                assert (server("SAVE"), server("SET state new")) == (b"OK", b"OK")
+            finally:
+                writers.kill()
+    assert ask_file(tmp_path / "dump.rdb", "DBSIZE") == b"20"
+
+
 def test_an_endless_script_does_not_prevent_the_final_save(tmp_path: Path) -> None:
     with running(tmp_path, "--busy-reply-threshold", "10") as server:
         server("SET state new")

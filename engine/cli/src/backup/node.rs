@@ -11,7 +11,7 @@ use piccolo_schema::recorder::RecorderReport;
 use piccolo_schema::time::UnixMillis;
 use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
 use piccolo_wal::cluster_backup::message::{
-    CLUSTER_QUERY, LOCATOR_QUERY, Operation, Request, SETTINGS_QUERY,
+    CLUSTER_QUERY, LOCATOR_QUERY, OWN_BACKUP_ID_PREFIX, Operation, Request, SETTINGS_QUERY,
 };
 
 use super::{BackupError, ConnectionFlags, addresses, check_interrupt};
@@ -62,7 +62,8 @@ impl Node {
     /// The source, for an export that the node itself runs.
     pub(crate) fn in_process(address: Address, timeout: Duration) -> Self {
         let connection = RetryingConnection::to_known_server(address, timeout);
-        Self { connection, role: Role::Source, id: RandomState::new().hash_one(()), timeout }
+        let id = OWN_BACKUP_ID_PREFIX | RandomState::new().hash_one(());
+        Self { connection, role: Role::Source, id, timeout }
     }
 
     pub(super) fn shows_progress(&self) -> bool {

@@ -103,6 +103,12 @@ impl Slots {
         self.participants.tick(&mut self.replicas, env)
     }
 
+    /// Returns whether writes must wait for an export.
+    #[inline]
+    pub(crate) fn update_export_backpressure(&mut self, env: &ShardEnv) -> bool {
+        self.backups.update_backpressure(&self.replicas, &env.context)
+    }
+
     pub(crate) fn tick_backups(&mut self, env: &mut ShardEnv) {
         tick_backups(self, env);
         self.backups.merges.tick(&mut self.replicas, env.context.now.moment);

@@ -83,14 +83,15 @@ impl Shard {
         context.own_shared_counters().publish(&context.counters);
     }
 
-    /// Applies backpressure to client writes while the disk is too far behind.
+    /// Applies backpressure to client writes while the disk or an export is too far behind.
     #[inline]
     fn apply_disk_backpressure(&mut self) {
         let context = &self.env.context;
-        if let Some(disk) = &mut self.slots.feed.disk
-            && disk.begin_turn(context.now, &context.shared, context.index)
-            && context.counters.slots_led > 0
-        {
+        let is_disk_behind = self.slots.feed.disk.as_mut().is_some_and(|disk| {
+            disk.begin_turn(context.now, &context.shared, context.index)
+                && context.counters.slots_led > 0
+        });
+        if self.slots.update_export_backpressure(&self.env) || is_disk_behind {
             self.clients
                 .backpressure
                 .pause_writes(context.now.moment + DISK_BACKPRESSURE_RETRY_DELAY);

@@ -11,6 +11,10 @@ use crate::bytes::FieldReader;
 /// How long a shard holds commits for one attempt at a cut. Idle locks last longer.
 pub const HOLD_LEASE: Duration = Duration::from_secs(2);
 
+/// The upper half of the id of a backup that a node takes itself, for an RDB file.
+#[doc(hidden)]
+pub const OWN_BACKUP_ID_PREFIX: u64 = 0xffff_ffff << 32;
+
 /// The arguments with which `PICCOLO.RESTORE` returns the cluster's encoded locator. Release 0.3.0
 /// replies with `ERR`, and is only in clusters with the plain one.
 pub const LOCATOR_QUERY: [&[u8]; 2] = [b"GET", b"LOCATOR"];

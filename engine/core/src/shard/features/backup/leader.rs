@@ -1,6 +1,7 @@
 //! A shard's part in the backup of a cluster. `docs/internals/backup-protocol.md` explains the
 //! protocol.
 
+mod backpressure;
 pub(crate) mod capture;
 mod cut;
 mod fsync_requests;
@@ -49,6 +50,8 @@ type HeldCommit = (SlotRequestHeader, Vec<u8>, Requester);
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
     streams_opened: u64,
+    /// Whether this shard is counted among those whose writes wait for an export.
+    is_delaying_writes: bool,
     /// The `Commit` steps that wait for the end of a cut: one for each running transaction.
     held_commits: Vec<HeldCommit>,
     eviction_baseline: EvictionBaseline,
@@ -165,6 +168,8 @@ fn advance_capture(
     let mut report = Report { stream, offset, slots, time: context.now.wall, ..Report::default() };
     if request.operation == Operation::Read {
         let has_room = capture.stream.unread_bytes() < REPLY_BYTES_MAX;
+        // After a failed cut, the burst of resumed writes would fail the next one too.
+        capture.is_behind = !has_room || capture.is_behind && capture.cut.was_attempted();
         capture
             .scan(if has_room { SCAN_BYTES_TARGET } else { 0 }, |slot| tables_of(replicas, slot));
         report.bytes = capture.stream.read(REPLY_BYTES_MAX);

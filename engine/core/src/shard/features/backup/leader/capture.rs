@@ -25,6 +25,8 @@ pub(crate) struct Capture {
     pub(super) expires_at: Moment,
     pub(super) stream: Stream,
     pub(super) cut: Cut,
+    /// Changes have filled the reply to the last read, or to any read since a cut was attempted.
+    pub(super) is_behind: bool,
     hasher: KeyHasher,
     /// By slot number: the era and term in which this shard led the slot at the last request.
     leaderships: Vec<Option<(Era, Term)>>,
@@ -42,6 +44,7 @@ impl Capture {
             expires_at: Moment::default(),
             stream: Stream::new(stream_id),
             cut: Cut::default(),
+            is_behind: false,
             hasher,
             leaderships: vec![None; Slot::COUNT.into()],
             waiting: SlotSet::default(),

@@ -35,6 +35,10 @@ impl Cut {
         self.holds_until.is_some()
     }
 
+    pub(super) fn was_attempted(&self) -> bool {
+        self.attempt > 0
+    }
+
     pub(super) fn invalidate(&mut self, slot: Slot) {
         self.slots.remove(slot);
     }
