@@ -7,7 +7,6 @@ use rustls::pki_types::UnixTime;
 
 use super::*;
 use crate::session::HANDSHAKE_BYTES_MAX;
-use crate::suites::Suites;
 use crate::{LinkConfigs, blocking, peer_common_name};
 
 #[test]
@@ -15,7 +14,8 @@ fn a_refused_handshake_is_explained_on_both_sides() {
     let ours = authority();
     let named = |names| load(&ours.issue("a", names).unwrap()).unwrap();
     let (good, misnamed) = (named(LOOPBACK_NAMES), named(&["db\n1", "10.0.0.1"]));
-    let anonymous = Credentials { identity: None, ca: good.ca.clone(), suites: Suites::default() };
+    let anonymous =
+        Credentials { identity: None, ca: good.ca.clone(), suites: good.suites.clone() };
     let foreign = load(&Issued { ca: ours.pem(), ..node_of(&authority()) }).unwrap();
     let directory = Directory::new();
     let files = ours.issue_for_days("a", LOOPBACK_NAMES, -9..-1).unwrap().write(&directory.0, "a");
@@ -46,7 +46,7 @@ fn an_optional_certificate_may_be_missing_but_not_invalid() {
     let alice = |authority: &Authority| load(&authority.issue("alice", &[]).unwrap()).unwrap();
     assert_eq!(user_of(alice(&ours)), Ok(Some("alice".into())));
     assert_eq!(
-        user_of(Credentials { identity: None, ca: None, suites: Suites::default() }),
+        user_of(Credentials { identity: None, ca: None, suites: server.suites.clone() }),
         Ok(None)
     );
     assert_fails_with(user_of(alice(&authority())), &["unknown authority"]);
