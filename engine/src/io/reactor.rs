@@ -492,6 +492,11 @@ impl Reactor {
     fn on_stop_signal(&mut self, now: Moment, signal: StopSignal) {
         match (&self.pod, &self.saver) {
             (Some(pod), _) => pod.on_stop_signal(),
+            // Init scripts repeat SIGTERM until the process has exited.
+            (_, Some(saver)) if saver.is_stopping() && matches!(signal, StopSignal::Terminate) => {
+                tracing::info!("already stopping; SIGINT would give up an unfinished save");
+                self.abort_long_scripts();
+            }
             (_, Some(saver)) if self.has_all_keys() && saver.saves_for(signal) => {
                 self.abort_long_scripts();
             }

@@ -119,6 +119,17 @@ def test_the_final_file_has_every_answered_write(tmp_path: Path, flags: tuple[st
         assert ask_file(tmp_path / "dump.rdb", "DBSIZE") == b"%d" % (2 * sum(counts))
 
 
+def test_a_further_sigterm_does_not_end_the_final_save(tmp_path: Path, preload: Preload) -> None:
+    with running(tmp_path, program=[*preload.prefix, *OURS]) as server:
+        server("SET state new")
+        assert hold_save(server, preload, 1, "SHUTDOWN")
+        server.process.terminate()
+        assert until(PATIENCE, lambda: "already stopping" in server.log.read_text())
+        preload.save_hangs_at_fsync.value = 0
+        assert server.process.wait(PATIENCE) == 0
+    assert ask_file(tmp_path / "dump.rdb") == b"new"
+
+
 def test_a_save_succeeds_although_clients_write_faster(tmp_path: Path) -> None:
     with running(tmp_path, "--save", "", "--io-threads", "2") as server:
         load = f"redis-benchmark -p {server.port} -t set -d 200000 -r 20 -c 30 -P 4 -l"
