@@ -94,7 +94,7 @@ impl DataDirectory {
 /// Logs that the directory has no WAL, and warns of entries in `names` that the operator may have
 /// expected to be loaded: a nested data directory, or an RDB file.
 fn log_start_without_wal(path: &Path, names: &[String]) {
-    tracing::info!("{} has no WAL yet: the node starts without keys", path.display());
+    tracing::info!("{} has no WAL yet, so no keys are replayed", path.display());
     for entry in names.iter().map(|name| path.join(name)) {
         let shown = entry.to_string_lossy().escape_debug().to_string();
         if entry.join("node.copy").is_file() {

@@ -166,7 +166,7 @@ impl fmt::Display for Report {
         if self.library_count > 0 {
             writeln!(
                 out,
-                "note: the server refuses the file unless its Lua 5.1 loads each library"
+                "note: to load the file, Redis or Valkey needs each library to be valid Lua 5.1"
             )?;
         }
         if self.needs_redis_7 {

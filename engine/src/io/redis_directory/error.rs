@@ -17,7 +17,8 @@ pub(crate) enum RedisDirectoryError {
     #[error(
         "{path} holds an append-only file (AOF), which Piccolo does not read: run Redis once more \
          with its usual settings, stop it with `redis-cli SHUTDOWN SAVE`, and move {path} away, so \
-         that Piccolo loads the new RDB file",
+         that Piccolo loads the new RDB file; if Piccolo has run here before Redis, move its data \
+         directory away too",
         path = .0.display()
     )]
     AppendOnly(PathBuf),
