@@ -254,7 +254,7 @@ impl Startup {
         };
         let (directory, shards) = (self.directory.as_ref(), shard_counters.clone());
         let rdb = RdbContext::new(config, directory, shards, self.waker.clone(), clock.now());
-        let Threads { shards: workers, queues, pinning, wal, redis_settings } =
+        let Threads { shards: workers, queues, pinning, preemption, wal, redis_settings } =
             factory.start(self.directory, &self.waker, &admin.requests)?;
         let exposure = Exposure::of(config);
         let mut node = new_node(config, &exposure, me, keys, wal.as_ref(), clock.now())?;
@@ -283,6 +283,7 @@ impl Startup {
             shards: queues,
             shard_counters,
             pinning,
+            preemption,
             wal,
             dump_load: dump_load.transpose().map_err(ServeError::System)?,
             saver: redis_settings.and_then(|settings| Saver::new(rdb.clone(), settings)),

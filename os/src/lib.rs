@@ -24,4 +24,4 @@ pub use selected::{
     read_proc, set_affinity, set_user_timeout, thread_id, unix_address,
 };
 #[doc(hidden)]
-pub use selected::{sync_all, sync_data};
+pub use selected::{set_batch_scheduling, sync_all, sync_data};

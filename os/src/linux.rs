@@ -1,6 +1,7 @@
 //! The variant for Linux.
 
 pub mod memory;
+mod scheduler;
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -21,6 +22,8 @@ use rustix::time::{
     ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
 };
+
+pub use scheduler::set_batch_scheduling;
 
 /// Whether the portable variant is in use.
 pub const IS_PORTABLE: bool = false;

@@ -93,6 +93,12 @@ pub fn set_affinity(_thread: Pid, _cores: &[usize]) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
+/// Always fails.
+#[doc(hidden)]
+pub fn set_batch_scheduling(_thread: Pid, _is_batch: bool) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
+}
+
 /// Shortens the poll's timeout, which kqueue takes in nanoseconds.
 #[derive(Debug)]
 pub struct Timer {

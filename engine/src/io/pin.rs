@@ -1,6 +1,7 @@
 //! CPU pinning of shard threads: to the cores of `--pin`, or automatically while uncontended.
 
 mod policy;
+mod preemption;
 
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use rustix::process::Pid;
 use super::error::ServeError;
 use crate::config::Pin;
 use policy::{PinAction, PinPolicy, SchedTimes};
+pub(super) use preemption::Preemption;
 
 /// Interval between two checks of how long the shards waited for a core.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -82,10 +84,7 @@ impl AutoPinning {
             // This kernel provides no `schedstat`.
             return self.threads.clear();
         };
-        let delta = SchedTimes {
-            run_time: sched_times.run_time.saturating_sub(self.sched_times.run_time),
-            wait_time: sched_times.wait_time.saturating_sub(self.sched_times.wait_time),
-        };
+        let delta = sched_times.since(self.sched_times);
         self.sched_times = sched_times;
         match self.policy.observe(delta) {
             Some(PinAction::Pin) => self.pin_all(),

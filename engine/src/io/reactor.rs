@@ -27,7 +27,7 @@ use super::error::{NodeError, ServeError};
 use super::fd_budget::FdBudget;
 use super::handoff::{ReactorQueues, ReactorToShardMessage as Message};
 use super::listeners::{LISTENERS_MAX, Sockets};
-use super::pin::AutoPinning;
+use super::pin::{AutoPinning, Preemption};
 use super::pod::PodThread;
 use super::rdb_threads::{Downloader, Saver};
 use super::redis_directory::DumpLoad;
@@ -94,6 +94,7 @@ pub(super) struct Reactor {
     shard_counters: Arc<[SharedCounters]>,
     /// Pins the shards' threads to cores and unpins them, under `--pin auto`.
     pinning: AutoPinning,
+    preemption: Preemption,
     /// The thread that writes the WAL and the roster; `None` if the node has no directory.
     wal: Option<WalThread>,
     /// Publishes the admin status.
@@ -120,6 +121,7 @@ pub(super) struct ReactorResources {
     pub(super) shards: ReactorQueues,
     pub(super) shard_counters: Arc<[SharedCounters]>,
     pub(super) pinning: AutoPinning,
+    pub(super) preemption: Preemption,
     pub(super) wal: Option<WalThread>,
     pub(super) dump_load: Option<DumpLoad>,
     pub(super) saver: Option<Saver>,
@@ -178,6 +180,7 @@ impl Reactor {
             shards: with.shards,
             shard_counters: with.shard_counters,
             pinning: with.pinning,
+            preemption: with.preemption,
             wal: with.wal,
             dump_load: with.dump_load,
             saver: with.saver,
@@ -398,6 +401,7 @@ impl Reactor {
     /// Retries failed listeners, adjusts CPU pinning, and ages the allocator's spare mappings.
     fn tick(&mut self, now: Moment) {
         self.pinning.tick(now);
+        self.preemption.tick(now);
         piccolo_store::allocator::age_spares();
         if self.releases_memory_when_ready && self.node.not_ready_because().is_none() {
             self.releases_memory_when_ready = false;

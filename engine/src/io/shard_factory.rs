@@ -18,7 +18,7 @@ use super::clock::{self, Clock};
 use super::data_directory::DataDirectory;
 use super::error::ServeError;
 use super::handoff::{self, ReactorQueues};
-use super::pin::{self, AutoPinning};
+use super::pin::{self, AutoPinning, Preemption};
 use super::redis_directory;
 use super::shards::{Shards, ThreadShardHandle};
 use super::thread_waker::ThreadWaker;
@@ -48,6 +48,7 @@ pub(super) struct Threads {
     /// The reactor's ends of the queues to and from the shards.
     pub(super) queues: ReactorQueues,
     pub(super) pinning: AutoPinning,
+    pub(super) preemption: Preemption,
     pub(super) wal: Option<WalThread>,
     pub(super) redis_settings: Option<RedisSettings>,
 }
@@ -206,8 +207,9 @@ impl ShardFactory<'_> {
             });
             threads.push(spawned.map_err(ServeError::System)?);
         }
-        let thread_ids = tid_receiver.iter().take(shards.into()).flatten().collect();
+        let thread_ids: Vec<_> = tid_receiver.iter().take(shards.into()).flatten().collect();
+        let preemption = Preemption::new(if config.given.is_cache() { &thread_ids } else { &[] });
         let pinning = AutoPinning::new(&config.pin, thread_ids);
-        Ok(Threads { shards: threads, queues, pinning, wal, redis_settings })
+        Ok(Threads { shards: threads, queues, pinning, preemption, wal, redis_settings })
     }
 }

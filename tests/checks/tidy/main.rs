@@ -71,6 +71,7 @@ const UNSAFE_FILES: &[&str] = &[
     "engine/store/src/raw.rs",
     "os/src/libc_calls.rs",
     "os/src/linux/memory.rs",
+    "os/src/linux/scheduler.rs",
     "os/src/portable/memory.rs",
     "os/src/tests/memory.rs",
     "script/src/luau/stack.rs",

@@ -42,6 +42,13 @@ impl Sum for SchedTimes {
 }
 
 impl SchedTimes {
+    pub(super) fn since(self, earlier: Self) -> Self {
+        Self {
+            run_time: self.run_time.saturating_sub(earlier.run_time),
+            wait_time: self.wait_time.saturating_sub(earlier.wait_time),
+        }
+    }
+
     /// Whether the waiting time exceeds the normal wait plus `1 / parts` of the run time.
     fn wait_exceeds_run_time_fraction(self, parts: u32) -> bool {
         self.wait_time > NORMAL_RUN_QUEUE_WAIT + self.run_time / parts
