@@ -56,6 +56,9 @@ pub struct SharedUsers {
     confirmed_until: AtomicU64,
     /// The node's `requirepass`.
     node_passwords: Mutex<Passwords>,
+    /// The default user's passwords in the last replaced table without `nopass`. An idle shard may
+    /// never have seen that table.
+    former_passwords: Mutex<Passwords>,
     /// `protected-mode` is `yes`.
     is_protected: AtomicBool,
     /// `--requirepass` and `--requirepass-alternate`.
@@ -77,6 +80,7 @@ impl Default for SharedUsers {
             generation: 0.into(),
             confirmed_until: Moment::NEVER.0.into(),
             node_passwords: Mutex::default(),
+            former_passwords: Passwords::Any.into(),
             is_protected: false.into(),
             password_pair: OnceLock::new(),
             files: OnceLock::new(),
@@ -151,6 +155,11 @@ impl SharedUsers {
         lock(&self.node_passwords).clone_from(passwords);
     }
 
+    /// Whether the cluster had replaced `password` before the default user got `nopass`.
+    pub(crate) fn was_replaced(&self, password: &[u8]) -> bool {
+        !lock(&self.former_passwords).accept(Some(Sha256::of(password)))
+    }
+
     pub(crate) fn set_protected(&self, is_protected: bool) {
         self.is_protected.store(is_protected, Release);
     }
@@ -162,6 +171,12 @@ impl SharedUsers {
         let vote = replica.vote();
         let result = call(&mut replica);
         let has_new_table = !Arc::ptr_eq(&table, &replica.table);
+        if has_new_table
+            && let Some(user) = table.user(DEFAULT_USER)
+            && (user.uses_node_passwords() || !user.needs_no_password(&Passwords::Any))
+        {
+            lock(&self.former_passwords).clone_from(user.passwords(&Passwords::Any));
+        }
         if has_new_table || had_members != replica.has_members() {
             self.generation.fetch_add(1, Release);
         }
@@ -187,6 +202,17 @@ mod tests {
         let users = SharedUsers::default();
         assert_eq!(users.reload(b"# no users"), Ok(false));
         assert!(!users.is_active());
+    }
+
+    #[test]
+    fn the_node_remembers_the_password_that_nopass_has_removed() {
+        let users = SharedUsers::default();
+        for rules in [">former", ">latest", "nopass", "nopass +get"] {
+            let source = SharedUsers::default();
+            source.load_at_startup(format!("user default on {rules}").as_bytes()).unwrap();
+            users.with_replica(|replica| replica.table = source.current());
+        }
+        assert!(users.was_replaced(b"former") && !users.was_replaced(b"latest"));
     }
 
     #[test]

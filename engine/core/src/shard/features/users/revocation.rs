@@ -46,6 +46,7 @@ impl Clients {
         env.context.adopt_locator();
         let was_password_unused = is_node_password_unused(&env.context);
         let view = &mut env.context.users;
+        let old_table = view.table.clone();
         (view.table, view.has_members) =
             view.shared.with_replica(|replica| (replica.table.clone(), replica.has_members()));
         if is_confirmed {
@@ -54,7 +55,7 @@ impl Clients {
             self.messaging.pushes_held_until = Some(env.context.now.moment + PUSH_HOLD_MAX);
         }
         (view.generation, view.is_confirmed, view.is_active) = (generation, is_confirmed, true);
-        if was_password_unused {
+        if !Arc::ptr_eq(&old_table, &view.table) {
             forget_former_cluster_password(&mut env.context);
         }
         let view = &env.context.users;
@@ -136,6 +137,7 @@ fn forget_former_cluster_password(context: &mut Context) {
     if users.has_cluster_password()
         && users.table.user(DEFAULT_USER).is_some_and(is_nopass)
         && !users.is_default_user_nopass()
+        && context.settings.password.as_ref().is_some_and(|it| users.shared.was_replaced(it))
         && let Some(own) = users.own_password.take()
     {
         context.change_setting(&own);
