@@ -263,13 +263,13 @@ stage_backup_storage() {
 stage power-cuts 3 nodes "power cuts, full and lost disks on ext4 (root)"
 stage_power_cuts() { pytest_with_mounts tests/system/power_cuts; }
 
-stage administration 1 nodes "SWAPDB, TLS suites, syslog, signals and the entry point (root)"
+stage administration 5 nodes "SWAPDB, TLS suites, syslog, signals and the entry point (root)"
 stage_administration() {
   need openssl setpriv ip
   pytest_with_mounts tests/system/administration
 }
 
-stage rdb-file 1 nodes "saves of dump.rdb: Redis' routines, kills and full disks (root)"
+stage rdb-file 2 nodes "saves of dump.rdb: Redis' routines, kills and full disks (root)"
 stage_rdb_file() {
   need redis-cli "$PICCOLO_VALKEY"
   pytest_with_mounts tests/system/rdb_file
