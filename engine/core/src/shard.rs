@@ -132,7 +132,8 @@ pub struct Shard {
     /// Peers, mesh and context, which are borrowed together.
     env: ShardEnv,
     /// Reusable buffers for client commands and for messages from other nodes.
-    command_batch: Batch,
+    /// It is boxed, because each turn takes it out.
+    command_batch: Option<Box<Batch>>,
     inbound_buffers: InboundBuffers,
     /// When the last periodic tick ran.
     last_tick: Moment,
@@ -157,7 +158,7 @@ impl Shard {
             maintenance: Maintenance::new(now.moment),
             slots,
             env: ShardEnv::new(context),
-            command_batch: Batch::default(),
+            command_batch: None,
             inbound_buffers: InboundBuffers::default(),
             last_tick: now.moment,
             tick_deadline: now.moment + context::TICK_INTERVAL,
@@ -779,10 +780,10 @@ impl Shard {
     /// links come first, so that other nodes can work while clients are written to.
     #[inline]
     pub fn next_with_output(&mut self) -> Option<ConnectionId> {
-        self.env
-            .peers
-            .pop_link_with_output()
-            .or_else(|| self.clients.next_with_output(self.env.context.now.moment))
+        match self.env.peers.pop_link_with_output() {
+            None => self.clients.next_with_output(self.env.context.now.moment),
+            link => link,
+        }
     }
 
     /// The next bytes to send on a connection. More may follow once these are sent.

@@ -112,7 +112,9 @@ impl Shard {
         settings::publish(&self.env);
         self.last_tick = self.env.context.now.moment;
         self.adopt_published_conditions();
-        self.command_batch.shrink();
+        if let Some(batch) = &mut self.command_batch {
+            batch.shrink();
+        }
         let is_migrating = self.maintenance.migrations.in_progress() > 0;
         let checks_peers = self.env.peers.take_due_check(&self.env.context, is_migrating);
         if checks_peers {
@@ -270,7 +272,7 @@ impl Shard {
 
     /// Executes the commands received on the connections that are marked ready.
     fn run_commands(&mut self, siblings: &mut dyn Siblings) {
-        let mut batch = std::mem::take(&mut self.command_batch);
+        let mut batch = self.command_batch.take().unwrap_or_default();
         // A connection that becomes ready during this loop is read in the next turn.
         for _ in 0..self.clients.connections.ready() {
             let Some(client) = self.clients.connections.pop_ready() else { continue };
@@ -301,7 +303,7 @@ impl Shard {
             }
         }
         self.run_batch(&mut batch, siblings);
-        self.command_batch = batch;
+        self.command_batch = Some(batch);
     }
 
     /// Prefetches the memory that the batch needs, executes the batch in order and empties it. Also

@@ -80,11 +80,10 @@ impl ChangeFeed {
     #[inline]
     pub(crate) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
         !self.has_consumers
-            || self
-                .disk
-                .as_ref()
-                .map_or(!self.lacks_cache_lease, |disk| disk.allows_fast_path(slot, writes))
-                && !(self.is_read_only && writes)
+            || match &self.disk {
+                Some(disk) => disk.allows_fast_path(slot, writes),
+                None => !(self.lacks_cache_lease || self.is_read_only && writes),
+            }
     }
 
     /// Whether a request must wait for the disk (backpressure) before it is executed.

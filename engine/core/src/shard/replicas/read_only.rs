@@ -12,6 +12,7 @@ impl<O: Observer> Replicas<O> {
     pub(crate) fn update_read_only(&mut self, context: &Context) {
         let is_read_only = reason(context).is_some();
         if std::mem::replace(&mut self.feed.is_read_only, is_read_only) != is_read_only {
+            self.feed.disk.iter_mut().for_each(|disk| disk.set_read_only(is_read_only));
             self.update_has_consumers();
         }
     }

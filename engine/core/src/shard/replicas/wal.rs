@@ -56,6 +56,8 @@ pub(crate) struct WalState {
     pub(crate) inactive_replicas: InactiveReplicas,
     /// Whether commands must check the disk's state, rather than only append their changes.
     commands_must_check_disk: bool,
+    /// Keeps that flag set, so that the fast path needs no further test.
+    is_read_only: bool,
     /// Whether this shard is counted among those whose writes wait for the disk.
     is_delaying_writes: bool,
     /// Messages to other nodes, each sent once the block with its sequence number is durable.
@@ -78,6 +80,7 @@ impl WalState {
             replay: Some(replay),
             inactive_replicas: InactiveReplicas::default(),
             commands_must_check_disk: true,
+            is_read_only: false,
             is_delaying_writes: false,
             messages_awaiting_fsync: VecDeque::new(),
             is_logging_config: false,
@@ -94,6 +97,11 @@ impl WalState {
         self.wal.set_policy(policy);
         self.wal.set_write_through(is_write_through);
         self.commands_must_check_disk |= policy == SyncPolicy::Always;
+    }
+
+    pub(super) fn set_read_only(&mut self, is_read_only: bool) {
+        self.is_read_only = is_read_only;
+        self.commands_must_check_disk |= is_read_only;
     }
 
     /// Whether the changes of a slot count toward a commit before they are durable.
@@ -297,6 +305,7 @@ impl WalState {
             }
         }
         self.commands_must_check_disk = waits
+            || self.is_read_only
             || self.wal.policy == SyncPolicy::Always
             || self.wal.fault().is_some()
             || self.wal.has_unlogged_slots();

@@ -103,7 +103,7 @@ impl BusyResponder {
             connection.session.is_native(connection.inbox.unread());
             connection.turn_output_limit = usize::MAX;
         }
-        let mut batch = std::mem::take(&mut shard.command_batch);
+        let mut batch = shard.command_batch.take().unwrap_or_default();
         while is_script_running(shard)
             && shard.clients.read_commands(&shard.slots, &shard.env.context, client, &mut batch).0
                 > 0
@@ -114,7 +114,7 @@ impl BusyResponder {
             batch.argument_spans.clear();
             batch.connection_end_indices.clear();
         }
-        shard.command_batch = batch;
+        shard.command_batch = Some(batch);
         if let Some(connection) = shard.clients.connections.get_mut(client) {
             connection.is_closing |= connection.eof_received && connection.inbox.len() == 0;
             // The real shard discards what it has parsed for a paused client, and parses again.
