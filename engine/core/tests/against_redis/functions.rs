@@ -134,6 +134,10 @@ fn random_function_commands_get_the_replies_of_valkey() {
             for command in line.split(';').map(|command| words(command.split('|'))) {
                 let [got, expected] = [ours.send(&command), theirs.send(&command)]
                     .map(|reply| reply.escape_ascii().to_string());
+                // Valkey 9.1 omits the function's name from an error, unlike Redis.
+                let got = ["f", "F", "g", "h"].iter().fold(got, |reply, name| {
+                    reply.replace(&format!("script: {name}, on"), "script: on")
+                });
                 if got != expected && wrong.len() < 20 {
                     wrong.push(format!("{line}\n  Piccolo: {got}\n  Valkey:  {expected}"));
                 }
