@@ -358,7 +358,7 @@ ORDERING = [
            "self.change_count + self.handled_here_change_count", "self.change_count",
            ordering("a_command_waits_for_an_earlier_one_that_a_local_candidate_held")),
     Mutant("the fast path overtakes a forwarded command", SHARD + "clients/session.rs",
-           " && self.replies.is_empty()", "",
+           "self.is_in_plain_mode() && self.replies.is_empty()", "self.is_in_plain_mode()",
            ordering("a_local_command_waits_for_a_forwarded_one")),
     Mutant("the fast path ignores a route change", SHARD + "runtime/forwarding.rs",
            "!= self.reroute_count(slots)", "> self.reroute_count(slots)",
