@@ -157,7 +157,13 @@ impl SharedUsers {
 
     /// Whether the cluster had replaced `password` before the default user got `nopass`.
     pub(crate) fn was_replaced(&self, password: &[u8]) -> bool {
-        !lock(&self.former_passwords).accept(Some(Sha256::of(password)))
+        let former = lock(&self.former_passwords);
+        *former != Passwords::NONE && !former.accept(Some(Sha256::of(password)))
+    }
+
+    /// Precedes a new `requirepass`, which no earlier password can have replaced.
+    pub(crate) fn forget_former_passwords(&self) {
+        *lock(&self.former_passwords) = Passwords::Any;
     }
 
     pub(crate) fn set_protected(&self, is_protected: bool) {
@@ -207,12 +213,18 @@ mod tests {
     #[test]
     fn the_node_remembers_the_password_that_nopass_has_removed() {
         let users = SharedUsers::default();
-        for rules in [">former", ">latest", "nopass", "nopass +get"] {
+        let set = |rules: &str| {
             let source = SharedUsers::default();
             source.load_at_startup(format!("user default on {rules}").as_bytes()).unwrap();
             users.with_replica(|replica| replica.table = source.current());
-        }
+        };
+        [">former", ">latest", "nopass", "nopass +get"].into_iter().for_each(set);
         assert!(users.was_replaced(b"former") && !users.was_replaced(b"latest"));
+        users.forget_former_passwords();
+        set("nopass");
+        assert!(!users.was_replaced(b"new"));
+        [">new", "resetpass", "nopass"].into_iter().for_each(set);
+        assert!(!users.was_replaced(b"new"), "no password has followed it");
     }
 
     #[test]

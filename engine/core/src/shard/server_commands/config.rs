@@ -203,6 +203,9 @@ impl ServerCommandCall<'_> {
         if !clients.connections.session(*connection_id).is_some_and(Session::pause_until_answered) {
             return false;
         }
+        if matches!(of_cluster, Setting::Password(_)) {
+            env.context.users.shared.forget_former_passwords();
+        }
         server_commands.run_shard_request(clients, slots, env, request);
         env.mesh.broadcast(request);
         if let Setting::EventClasses(classes) = of_cluster {
