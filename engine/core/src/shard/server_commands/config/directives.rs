@@ -1,4 +1,4 @@
-//! CONFIG for the [directives](crate::directives) of `piccolo redis-server`.
+//! CONFIG for the [directives] of `piccolo redis-server`.
 
 use std::collections::BTreeMap;
 
