@@ -25,7 +25,7 @@ const EXAMPLE_COMMAND: &str = r#"["SET","k","v"]"#;
 
 /// Rejected operator commands: the token grants access to keys, not to nodes or their password.
 const REJECTED_ADMIN_COMMANDS: &str = "ACL BGREWRITEAOF BGSAVE CLUSTER CONFIG DEBUG MIGRATE \
-    PICCOLO.BACKUP PICCOLO.RESTORE REPLCONF SAVE SENTINEL SHUTDOWN SLOWLOG SYNC";
+    PICCOLO.BACKUP PICCOLO.RESTORE REPLCONF REPLICAOF SAVE SENTINEL SHUTDOWN SLAVEOF SLOWLOG SYNC";
 
 /// What a request body holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
