@@ -46,7 +46,7 @@ impl Signals {
     /// A stop signal since the last call.
     pub(super) fn take_stop(&mut self) -> Option<StopSignal> {
         (drain_and_count(&mut self.stops) > 0).then(|| {
-            if self.was_interrupted.load(SeqCst) {
+            if self.was_interrupted.swap(false, SeqCst) {
                 StopSignal::Interrupt
             } else {
                 StopSignal::Terminate

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import os
+import signal
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -125,6 +126,25 @@ def test_a_further_sigterm_does_not_end_the_final_save(tmp_path: Path, preload: 
         assert hold_save(server, preload, 1, "SHUTDOWN")
         server.process.terminate()
         assert until(PATIENCE, lambda: "already stopping" in server.log.read_text())
+        preload.save_hangs_at_fsync.value = 0
+        assert server.process.wait(PATIENCE) == 0
+    assert ask_file(tmp_path / "dump.rdb") == b"new"
+
+
+def test_a_sigterm_after_a_sigint_is_no_second_sigint(tmp_path: Path, preload: Preload) -> None:
+    with running(tmp_path, program=[*preload.prefix, *OURS]) as server:
+
+        def is_sigterm_handled() -> bool:
+            # Signals in quick succession count as one.
+            server.process.terminate()
+            return "stopping" in server.log.read_text()
+
+        server("SET state new")
+        preload.save_hangs_at_fsync.value = 1
+        server.process.send_signal(signal.SIGINT)
+        assert until(PATIENCE, lambda: preload.save_hangs_at_fsync.calls == 1)
+        assert until(PATIENCE, is_sigterm_handled)
+        assert "already stopping" in server.log.read_text()
         preload.save_hangs_at_fsync.value = 0
         assert server.process.wait(PATIENCE) == 0
     assert ask_file(tmp_path / "dump.rdb") == b"new"

@@ -68,7 +68,7 @@ impl Saver {
     }
 
     /// Requests the final save if the signal calls for it, and returns whether it does. A second
-    /// signal does not wait for the save.
+    /// signal requests none.
     pub(in crate::io) fn saves_for(&self, signal: StopSignal) -> bool {
         let words = self.settings.directive(match signal {
             StopSignal::Terminate => "shutdown-on-sigterm",
