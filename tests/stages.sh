@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-# The stages of tests/run, which sets $full, $rotation, $target and $scratch. A stage fails at its
-# first failing command.
+# The stages of tests/run, which sets $full, $rotate, $rotation, $target and $scratch. A stage fails
+# at its first failing command.
 #
 # Cargo commands name no package where they can: another selection of packages enables other
 # features of the dependencies, and so rebuilds them.
@@ -518,9 +518,17 @@ build_simulator() {
   cargo build "${SIMULATOR[@]}" --features few-slots --bin sim --bin scenario --test tidy
 }
 
+# run_suites SUITE... runs their tests. That is too much work for one part, so with --rotate it
+# runs every second test, and the rotation selects which half.
 run_suites() {
-  cargo test "${SIMULATOR[@]}" --features few-slots --no-fail-fast "${@/#/--test=}" \
-    -- --include-ignored
+  local tests=(cargo test "${SIMULATOR[@]}" --features few-slots --no-fail-fast "${@/#/--test=}")
+  local half=()
+  if [ "$rotate" = yes ]; then
+    "${tests[@]}" -- --list >"$scratch/$1.tests"
+    mapfile -t half < <(sed -n 's/: test$//p' "$scratch/$1.tests" |
+      awk -v half=$((rotation / PARTS % 2)) 'NR % 2 == half')
+  fi
+  "${tests[@]}" -- --include-ignored --exact "${half[@]}"
 }
 
 stage simulator always cargo "random faults in simulated clusters; the tour is current"
