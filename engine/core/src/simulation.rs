@@ -62,7 +62,7 @@ paths! {
         GatheredSources, ProbedSources, GatheringNeedsCoordinator,
         SetOperation, SetEditedInPlace, Sort, SortInSourceSlot, Bitop, BitopInPlace,
         ReadInPages, CopyInPages, StoreInPages, StoreOfDifference, LargeSelection,
-        WholeValuesForOlderMember;
+        WholeValuesForOlderMember, PatchedElement, RemovedMemberRange;
 }
 
 impl Path {

@@ -89,7 +89,7 @@ fn apply_collection_edit(
         .unwrap_or_else(|| OwnedCollection::of_type(kind));
     let mut editor = Editor::new(&mut collection, &hasher, None);
     let read = editor.replay(operations);
-    tables.note_range_removal(editor.has_range_removal());
+    tables.note_features(editor.used_features());
     tables.put_collection(hash, key, collection, expires, version);
     read.ok_or(records::NotARecord)
 }

@@ -17,12 +17,13 @@
 //! number.
 
 use piccolo_schema::database::Database;
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_schema::time::UnixMillis;
 
 use super::Entry;
-use super::collection::{CollectionType, removes_range, sets_field_expiry};
+use super::collection::{CollectionType, has_patch_or_range, sets_field_expiry};
 
 const PUT_TAG: u8 = 1;
 const DELETE_TAG: u8 = 2;
@@ -103,7 +104,24 @@ impl<'a> Record<'a> {
     /// [`RangeRemoval`](crate::collection::RangeRemoval).
     pub fn needs_release_0_5(&self) -> bool {
         let Self::Alter(Alter { kind, operations, .. }) = *self else { return false };
-        kind.is_module_type() || kind == CollectionType::Stream && removes_range(operations)
+        kind.is_module_type()
+            || matches!(kind, CollectionType::Stream | CollectionType::SortedSet)
+                && has_patch_or_range(kind, operations)
+    }
+
+    /// The feature bits of the releases after 0.4.0 that a reader needs.
+    #[doc(hidden)]
+    pub fn required_features(&self) -> u64 {
+        match *self {
+            Self::Alter(Alter { kind, operations, .. })
+                if (kind.is_module_type() || kind == CollectionType::SortedSet)
+                    && has_patch_or_range(kind, operations) =>
+            {
+                RELEASE_0_5 | RELEASE_0_6
+            }
+            _ if self.needs_release_0_5() => RELEASE_0_5,
+            _ => 0,
+        }
     }
 
     /// Whether it edits a [module type](CollectionType::is_module_type).
@@ -270,6 +288,13 @@ pub fn has_field_expiry(mut records: &[u8]) -> bool {
 /// Whether any of the records that can be read [needs 0.5.0](Record::needs_release_0_5).
 pub fn need_release_0_5(mut records: &[u8]) -> bool {
     std::iter::from_fn(|| take_next(&mut records).ok()?).any(|(_, it)| it.needs_release_0_5())
+}
+
+/// The [required features](Record::required_features) of all records that can be read.
+#[doc(hidden)]
+pub fn required_features(mut records: &[u8]) -> u64 {
+    std::iter::from_fn(|| take_next(&mut records).ok()?)
+        .fold(0, |all, (_, record)| all | record.required_features())
 }
 
 /// The key of the first record, for prefetching.

@@ -39,6 +39,7 @@ pub(crate) struct Group {
     pub(crate) follower: Tables,
     pub(crate) version: Version,
     pub(crate) avoids_renames: bool,
+    pub(crate) allows_release_0_6: bool,
 }
 
 impl Group {
@@ -50,6 +51,7 @@ impl Group {
         self.version = self.version.next();
         let mut changes = Changes::default();
         changes.avoids_renames = self.avoids_renames;
+        changes.allows_release_0_6 = self.allows_release_0_6;
         let (tables, now) = (&mut self.leader, UnixMillis(0));
         run(&mut Keyspace::new(tables, hasher, now, self.version, Some(&mut changes)));
         assert_eq!(receive(&mut self.follower, hasher, &changes.records), changes.has_rename);

@@ -7,6 +7,7 @@ mod listing;
 mod renames;
 
 use piccolo_schema::database::Database;
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
@@ -23,6 +24,7 @@ pub use listing::Listing;
 const FIELD_EXPIRY_BIT: u8 = 1;
 const RANGE_REMOVAL_BIT: u8 = 2;
 const MODULE_TYPE_BIT: u8 = 4;
+const RELEASE_0_6_BIT: u8 = 8;
 
 /// The tables of one slot. The table of the *selected* database is stored inline, not behind a
 /// pointer, so that a workload on one database pays nothing for the others.
@@ -201,9 +203,11 @@ impl Tables {
         self.newer_operations |= if had_one { FIELD_EXPIRY_BIT } else { 0 };
     }
 
+    /// Notes the features that the operations of an edit need.
     #[inline]
-    pub(crate) fn note_range_removal(&mut self, had_one: bool) {
-        self.newer_operations |= if had_one { RANGE_REMOVAL_BIT } else { 0 };
+    pub(crate) fn note_features(&mut self, features: u64) {
+        self.newer_operations |= if features & RELEASE_0_5 == 0 { 0 } else { RANGE_REMOVAL_BIT };
+        self.newer_operations |= if features & RELEASE_0_6 == 0 { 0 } else { RELEASE_0_6_BIT };
     }
 
     /// Copies an entry, expired or not, and selects its database on both sides. A long string or a
@@ -220,6 +224,14 @@ impl Tables {
         copies.selected.set_use_count(hash, key, table.use_count(hash, key).unwrap_or(0));
     }
 
+    /// Whether it [had a field expiry](Self::had_field_expiry), or
+    /// [requires features](Self::required_features).
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_newer_operations(&self) -> bool {
+        self.newer_operations != 0
+    }
+
     /// Whether a hash field has ever had an expiry time, so that the slot's records may have one.
     #[inline]
     pub fn had_field_expiry(&self) -> bool {
@@ -230,6 +242,19 @@ impl Tables {
     #[inline]
     pub fn may_need_release_0_5(&self) -> bool {
         self.newer_operations & (RANGE_REMOVAL_BIT | MODULE_TYPE_BIT) != 0
+    }
+
+    /// The features that the slot's records may [need](crate::records::Record::required_features).
+    #[doc(hidden)]
+    #[inline]
+    pub fn required_features(&self) -> u64 {
+        if self.newer_operations & RELEASE_0_6_BIT != 0 {
+            RELEASE_0_5 | RELEASE_0_6
+        } else if self.may_need_release_0_5() {
+            RELEASE_0_5
+        } else {
+            0
+        }
     }
 
     /// As [`Self::has_collections`], for JSON documents and Bloom filters.

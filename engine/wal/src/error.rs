@@ -21,8 +21,10 @@ pub(super) const LOCATOR_FORMAT: u16 = 8;
 pub(super) const STAGING_FORMAT: u16 = 9;
 /// The first format with range removals and module types, which need the feature `RELEASE_0_5`.
 pub(super) const RELEASE_0_5_FORMAT: u16 = 9;
+/// The first format with the records and operations that need the feature `RELEASE_0_6`.
+pub(super) const RELEASE_0_6_FORMAT: u16 = 10;
 /// The newest format version of a data directory that this build reads.
-pub(super) const FORMAT: u16 = STAGING_FORMAT;
+pub(super) const FORMAT: u16 = RELEASE_0_6_FORMAT;
 
 const RECOVERY_ADVICE: &str = "start the node on a backup, or on the output of `piccolo backup \
     --up-to-damage` for this directory, or on an empty directory if other nodes have replicas";

@@ -12,13 +12,15 @@ mod write_through;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6, has};
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::slot_set::SlotSet;
 use piccolo_store::{KeyHasher, Tables};
 
 use super::error::{
-    FIELD_EXPIRY_FORMAT, LIBRARIES_FORMAT, RELEASE_0_5_FORMAT, STAGING_FORMAT, TRANSACTIONS_FORMAT,
+    FIELD_EXPIRY_FORMAT, LIBRARIES_FORMAT, RELEASE_0_5_FORMAT, RELEASE_0_6_FORMAT, STAGING_FORMAT,
+    TRANSACTIONS_FORMAT,
 };
 use super::item::WalItem;
 use super::message::{Block, DiskFault, DiskStatus};
@@ -340,17 +342,23 @@ impl WalBuffer {
         self.open_block.format_min = self.open_block.format_min.max(RELEASE_0_5_FORMAT);
     }
 
+    /// Likewise before records with these required features are logged.
+    #[doc(hidden)]
+    pub fn require_format_for_features(&mut self, features: u64) {
+        if has(features, RELEASE_0_6) {
+            self.open_block.format_min = self.open_block.format_min.max(RELEASE_0_6_FORMAT);
+        } else if has(features, RELEASE_0_5) {
+            self.require_release_0_5_format();
+        }
+    }
+
     /// Upgrades the directory's format if the records of these tables may have expiry times of
-    /// hash fields, range removals or module types. Call this before they are logged.
+    /// hash fields, range removals, module types or patches. Call this before they are logged.
     #[inline]
     pub fn require_format_for(&mut self, tables: &Tables) {
-        if tables.had_field_expiry() || tables.may_need_release_0_5() {
-            let format = if tables.may_need_release_0_5() {
-                RELEASE_0_5_FORMAT
-            } else {
-                FIELD_EXPIRY_FORMAT
-            };
-            self.open_block.format_min = self.open_block.format_min.max(format);
+        if tables.has_newer_operations() {
+            self.open_block.format_min = self.open_block.format_min.max(FIELD_EXPIRY_FORMAT);
+            self.require_format_for_features(tables.required_features());
         }
     }
 

@@ -10,7 +10,8 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::apply::apply_one;
 use piccolo_store::collection::{
-    CollectionType, Element, Kind, Operation, PackedElements, RangeRemoval,
+    CollectionType, Element, ElementPatch, Kind, Operation, PackedElements, PatchTarget,
+    RangeRemoval,
 };
 use piccolo_store::records::{Alter, Record};
 use piccolo_store::{KeyHasher, Tables};
@@ -32,6 +33,11 @@ pub(crate) struct Collection<'a> {
     /// with `range_removal_count` as of then, unless that was zero.
     operations: Sorter<'a>,
     range_removal_count: u64,
+    /// The range removals of a sorted set, by their first positions. They wait for `sort_by_score`.
+    score_ranges: Option<Sorter<'a>>,
+    /// Whether the keys of `operations` are positions in a sorted set instead of names.
+    is_sorted_by_score: bool,
+    directory: &'a Path,
 }
 
 impl<'a> Collection<'a> {
@@ -43,6 +49,9 @@ impl<'a> Collection<'a> {
             list: List::new(directory),
             operations: Sorter::new(directory),
             range_removal_count: 0,
+            score_ranges: None,
+            is_sorted_by_score: false,
+            directory,
         }
     }
 
@@ -80,7 +89,17 @@ impl<'a> Collection<'a> {
         while let start @ [_, ..] = rest.0 {
             if let Some(range) = RangeRemoval::read(self.kind.layout(), &mut rest) {
                 self.range_removal_count += 1;
-                self.push_operation(range.first, &start[..start.len() - rest.0.len()])?;
+                let sorter = if self.kind == Kind::SortedSet {
+                    self.score_ranges.get_or_insert_with(|| Sorter::new(self.directory))
+                } else {
+                    &mut self.operations
+                };
+                let encoded = &start[..start.len() - rest.0.len()];
+                push_operation(sorter, range.first, encoded, self.range_removal_count)?;
+                continue;
+            }
+            if let Some(patch) = ElementPatch::read(self.kind, &mut rest) {
+                self.patch_on_disk(patch, &start[..start.len() - rest.0.len()])?;
                 continue;
             }
             match Operation::read(self.kind.layout(), &mut rest).ok_or_else(malformed)? {
@@ -91,7 +110,8 @@ impl<'a> Collection<'a> {
                 | Operation::SetExpiring(Element { name, .. }, _)
                 | Operation::SetExpiry(name, _)
                 | Operation::Remove(name) => {
-                    self.push_operation(name, &start[..start.len() - rest.0.len()])?;
+                    let encoded = &start[..start.len() - rest.0.len()];
+                    push_operation(&mut self.operations, name, encoded, self.range_removal_count)?;
                 }
                 // The fields that it hides have expired by their own times.
                 Operation::SetWatermark(_) => {}
@@ -100,11 +120,33 @@ impl<'a> Collection<'a> {
         Ok(())
     }
 
-    fn push_operation(&mut self, name: &[u8], encoded: &[u8]) -> io::Result<()> {
-        match self.range_removal_count {
-            0 => self.operations.push(name, encoded),
-            count => self.operations.push(name, &[encoded, &count.to_le_bytes()].concat()),
-        }
+    fn patch_on_disk(&mut self, patch: ElementPatch<'_>, encoded: &[u8]) -> io::Result<()> {
+        let index = match patch.target {
+            PatchTarget::Field(name) => return self.operations.push(name, encoded),
+            PatchTarget::Index(index) => index,
+        };
+        let (old, mut new) = (self.list.read(index)?, Vec::new());
+        let is_patched = patch.apply(old.as_deref(), &mut new).map_err(|_| malformed())?;
+        if is_patched { self.list.splice(index, 1, Some(&new)) } else { Ok(()) }
+    }
+
+    /// Sorts the last operation of each member among the range removals, which may have come later.
+    fn sort_by_score(&mut self) -> io::Result<()> {
+        let Some(mut sorter) = self.score_ranges.take() else { return Ok(()) };
+        let mut encoded = Vec::new();
+        visit_results(&mut self.operations, self.kind, |it| {
+            let member = Element { name: &it.name, value: &it.value };
+            encoded.clear();
+            Operation::Set(member).write(&mut encoded);
+            push_operation(
+                &mut sorter,
+                &RangeRemoval::position_of(member),
+                &encoded,
+                it.removal_count,
+            )
+        })?;
+        (self.operations, self.is_sorted_by_score) = (sorter, true);
+        Ok(())
     }
 
     /// Passes each element that is live at `now` to `visit`, with its expiry time. Lists, streams
@@ -120,22 +162,46 @@ impl<'a> Collection<'a> {
             });
         }
         self.list.visit(|name| visit(Element { name, value: b"" }, None))?;
-        let mut finish = |it: &mut CurrentElement| {
-            if std::mem::take(&mut it.exists) && it.expires.is_none_or(|at| at > now) {
-                visit(Element { name: &it.name, value: &it.value }, it.expires)?;
+        self.sort_by_score()?;
+        let name_start = if self.is_sorted_by_score { RangeRemoval::SCORE_BYTES } else { 0 };
+        visit_results(&mut self.operations, self.kind, |it| {
+            if it.expires.is_some_and(|at| at <= now) {
+                return Ok(());
             }
-            io::Result::Ok(())
-        };
-        let mut current = CurrentElement::default();
-        self.operations.visit(|name, encoded| {
-            if name != current.name {
-                finish(&mut current)?;
-                current.advance_to(name);
-            }
-            current.apply_encoded(self.kind.layout(), encoded).ok_or_else(malformed)
-        })?;
-        finish(&mut current)
+            visit(Element { name: &it.name[name_start..], value: &it.value }, it.expires)
+        })
     }
+}
+
+fn push_operation(
+    to: &mut Sorter<'_>,
+    name: &[u8],
+    encoded: &[u8],
+    removal_count: u64,
+) -> io::Result<()> {
+    match removal_count {
+        0 => to.push(name, encoded),
+        count => to.push(name, &[encoded, &count.to_le_bytes()].concat()),
+    }
+}
+
+/// Passes each element that exists after all its operations to `visit`.
+fn visit_results(
+    operations: &mut Sorter<'_>,
+    kind: CollectionType,
+    mut visit: impl FnMut(&CurrentElement) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut finish =
+        |it: &mut CurrentElement| if std::mem::take(&mut it.exists) { visit(it) } else { Ok(()) };
+    let mut current = CurrentElement::default();
+    operations.visit(|name, encoded| {
+        if name != current.name {
+            finish(&mut current)?;
+            current.advance_to(name);
+        }
+        current.apply_encoded(kind, encoded).ok_or_else(malformed)
+    })?;
+    finish(&mut current)
 }
 
 fn visit_in_memory(
@@ -172,6 +238,8 @@ struct CurrentElement {
     value: Vec<u8>,
     expires: Option<UnixMillis>,
     exists: bool,
+    /// How many range removals came before its last operation.
+    removal_count: u64,
     /// The numbers and last names of earlier range removals. The latest of them covers `name`.
     ranges: BinaryHeap<(u64, Vec<u8>)>,
 }
@@ -184,15 +252,20 @@ impl CurrentElement {
         }
     }
 
-    fn apply_encoded(&mut self, kind: Kind, encoded: &[u8]) -> Option<()> {
+    fn apply_encoded(&mut self, kind: CollectionType, encoded: &[u8]) -> Option<()> {
         let mut rest = PackedElements(encoded);
         let removal_count = |rest: &[u8]| rest.try_into().map_or(0, u64::from_le_bytes);
-        if let Some(range) = RangeRemoval::read(kind, &mut rest) {
+        if let Some(range) = RangeRemoval::read(kind.layout(), &mut rest) {
             self.ranges.push((removal_count(rest.0), range.last.to_vec()));
             self.exists = false;
+        } else if let Some(patch) = ElementPatch::read(kind, &mut rest) {
+            let old = std::mem::take(&mut self.value);
+            self.exists = patch.apply(self.exists.then_some(&old), &mut self.value).ok()?;
+            self.expires = None;
         } else {
-            self.apply(Operation::read(kind, &mut rest)?);
-            self.exists &= self.ranges.peek().is_none_or(|it| it.0 <= removal_count(rest.0));
+            self.apply(Operation::read(kind.layout(), &mut rest)?);
+            self.removal_count = removal_count(rest.0);
+            self.exists &= self.ranges.peek().is_none_or(|it| it.0 <= self.removal_count);
         }
         Some(())
     }

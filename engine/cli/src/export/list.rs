@@ -62,6 +62,22 @@ impl<'a> List<'a> {
         self.strings.append(string)
     }
 
+    /// The string at `index`, if there is one.
+    pub(super) fn read(&self, index: usize) -> io::Result<Option<Vec<u8>>> {
+        if index >= self.len {
+            return Ok(None);
+        }
+        let (position, start) = find(self.pages.iter().map(|it| it.len), self.len, index);
+        let (Page { pieces, len }, index) = (&self.pages[position], index - start);
+        let (position, start) = find(pieces.iter().map(|it| it.numbers.len()), *len, index);
+        let (Piece { numbers, is_reversed }, index) = (&pieces[position], index - start);
+        let number = if *is_reversed { numbers.end - 1 - index } else { numbers.start + index };
+        let bounds = self.bounds(number..number + 1)?;
+        let mut string = vec![0; (bounds[1] - bounds[0]) as usize];
+        self.strings.reader(bounds[0]..bounds[1]).read_exact(&mut string)?;
+        Ok(Some(string))
+    }
+
     pub(super) fn visit(&self, mut visit: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let mut string = Vec::new();
         for Piece { numbers, is_reversed } in self.pages.iter().flat_map(|it| &it.pieces) {

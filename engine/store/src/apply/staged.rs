@@ -10,8 +10,8 @@ use piccolo_schema::limits::DIFF_PART_BYTES_TARGET;
 
 use super::apply;
 use crate::collection::{
-    Editor, Kind, Operation, OwnedCollection, PackedElements, RangeRemoval, SmallBuffer,
-    SmallOrLarge,
+    CollectionType, Editor, ElementPatch, Operation, OwnedCollection, PackedElements, RangeRemoval,
+    SmallBuffer, SmallOrLarge,
 };
 use crate::records::{self, Alter, NotARecord, Record};
 use crate::{KeyHasher, Tables};
@@ -47,7 +47,7 @@ struct StagedEdit {
     /// The replayed bytes of that record's operations.
     replayed_bytes: usize,
     had_field_expiry: bool,
-    had_range_removal: bool,
+    used_features: u64,
 }
 
 impl StagedChange {
@@ -83,7 +83,7 @@ impl StagedChange {
                 collection,
                 replayed_bytes: 0,
                 had_field_expiry: false,
-                had_range_removal: false,
+                used_features: 0,
             });
         }
         self.current.is_some() || !self.waiting.is_empty()
@@ -113,7 +113,7 @@ impl StagedChange {
             tables.select(database).take_collection(hash, key);
             tables.put_collection(hash, key, edit.collection, expires, version);
             tables.note_field_expiry(edit.had_field_expiry);
-            tables.note_range_removal(edit.had_range_removal);
+            tables.note_features(edit.used_features);
             offset = edit.range.end;
         }
         Ok(apply_copy(tables, &self.records[offset..])? || has_rename)
@@ -157,10 +157,10 @@ impl StagedEdit {
             let mut later = &records[self.record_offset..self.range.end];
             let (_, Alter { kind, operations, .. }) = take_alter(&mut later)?;
             let rest = &operations[self.replayed_bytes..];
-            let (count, bytes) = measure_operations(kind.layout(), rest, budget)?;
+            let (count, bytes) = measure_operations(kind, rest, budget)?;
             let mut editor = Editor::new(&mut self.collection, &hasher, None);
             editor.replay(&rest[..bytes])?;
-            self.had_range_removal |= editor.has_range_removal();
+            self.used_features |= editor.used_features();
             budget -= count.max(1);
             self.replayed_bytes += bytes;
             if bytes == rest.len() {
@@ -184,8 +184,7 @@ fn large_edits(records: &[u8]) -> VecDeque<Range<usize>> {
         let Record::Alter(first) = record else { continue };
         let mut lacking = EDIT_OPERATIONS_MIN;
         let mut count = |operations| {
-            lacking -=
-                measure_operations(first.kind.layout(), operations, lacking).unwrap_or_default().0;
+            lacking -= measure_operations(first.kind, operations, lacking).unwrap_or_default().0;
         };
         count(first.operations);
         let mut later = rest;
@@ -202,11 +201,17 @@ fn large_edits(records: &[u8]) -> VecDeque<Range<usize>> {
 }
 
 /// The number and the bytes of the first operations, up to `count_max`; `None` if one is malformed.
-fn measure_operations(kind: Kind, operations: &[u8], count_max: usize) -> Option<(usize, usize)> {
+fn measure_operations(
+    kind: CollectionType,
+    operations: &[u8],
+    count_max: usize,
+) -> Option<(usize, usize)> {
     let (mut rest, mut count) = (PackedElements(operations), 0);
     while count < count_max && !rest.0.is_empty() {
-        if RangeRemoval::read(kind, &mut rest).is_none() {
-            Operation::read(kind, &mut rest)?;
+        if RangeRemoval::read(kind.layout(), &mut rest).is_none()
+            && ElementPatch::read(kind, &mut rest).is_none()
+        {
+            Operation::read(kind.layout(), &mut rest)?;
         }
         count += 1;
     }

@@ -2,17 +2,23 @@
 
 use std::ops::Range;
 
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
 use super::element::{Element, PackedElements, PackedScore};
 use super::inverse::InverseOperations;
-use super::kind::Kind;
+use super::kind::{CollectionType, Kind};
 use super::operation::{FIELD_EXPIRY_MAX, Operation, RangeRemoval};
 use super::owned::{OwnedCollection, SmallOrLarge};
+use super::page::Order;
+use super::patch::{ElementPatch, PatchTarget};
 use super::stream::StreamItem;
 use super::view::Collection;
 use crate::hash::KeyHasher;
+
+/// Fewer members of a sorted set are no longer than the two ends of their range.
+const RANGE_MEMBERS_MIN: usize = 3;
 
 /// Edits a collection, and records the operations for replication.
 #[derive(Debug)]
@@ -26,8 +32,8 @@ pub struct Editor<'a> {
     /// Receives the inverse operations, if the edits may have to be undone.
     undo_log: Option<&'a mut InverseOperations>,
     has_changed: bool,
-    allows_range_removals: bool,
-    has_range_removal: bool,
+    allowed_features: u64,
+    used_features: u64,
     /// Hash fields that have expired by this time count as absent.
     now: UnixMillis,
 }
@@ -46,8 +52,8 @@ impl<'a> Editor<'a> {
             recorded_bytes_max: CHANGE_BYTES_MAX,
             undo_log: None,
             has_changed: false,
-            allows_range_removals: false,
-            has_range_removal: false,
+            allowed_features: 0,
+            used_features: 0,
             now: UnixMillis(0),
         }
     }
@@ -57,9 +63,9 @@ impl<'a> Editor<'a> {
         Self { recorded_bytes_max, ..self }
     }
 
-    /// Whether to record the removal of adjacent stream elements as one [`RangeRemoval`].
-    pub(crate) fn with_range_removals(self, allows_range_removals: bool) -> Self {
-        Self { allows_range_removals, ..self }
+    /// Records a [`RangeRemoval`] or an [`ElementPatch`] only if its feature is among these.
+    pub(crate) fn with_features(self, allowed_features: u64) -> Self {
+        Self { allowed_features, ..self }
     }
 
     /// Also records the inverse of each operation.
@@ -83,9 +89,9 @@ impl<'a> Editor<'a> {
         self.has_changed
     }
 
-    /// Whether it has recorded or replayed a [`RangeRemoval`].
-    pub(crate) fn has_range_removal(&self) -> bool {
-        self.has_range_removal
+    /// The features of each [`RangeRemoval`] and [`ElementPatch`] that it has recorded or replayed.
+    pub(crate) fn used_features(&self) -> u64 {
+        self.used_features
     }
 
     /// Marks the collection as changed, so that its key gets a new version even without edits.
@@ -97,7 +103,11 @@ impl<'a> Editor<'a> {
     /// Returns whether the field is new.
     pub fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         let operation = Operation::Set(Element { name: field, value });
-        self.record(operation);
+        if !(self.allows_patches_of(CollectionType::Bloom)
+            && self.record_patch(PatchTarget::Field(field), value))
+        {
+            self.record(operation);
+        }
         self.apply(operation)
     }
 
@@ -202,7 +212,11 @@ impl<'a> Editor<'a> {
     /// Replaces the string at `index` of a list, or appends it if `index` is the length.
     pub fn replace(&mut self, index: usize, string: &[u8]) {
         let operation = Operation::Replace(index, string);
-        self.record(operation);
+        if !(self.allows_patches_of(CollectionType::Json)
+            && self.record_patch(PatchTarget::Index(index), string))
+        {
+            self.record(operation);
+        }
         self.apply(operation);
     }
 
@@ -217,13 +231,22 @@ impl<'a> Editor<'a> {
         if kind == Kind::Stream {
             return self.remove_stream_range(indices);
         }
-        if indices.start == 0 && indices.end >= self.read().len() {
+        let (len, start) = (self.read().len(), indices.start);
+        let count = indices.end.min(len).saturating_sub(start);
+        if count == 0 {
+            return;
+        }
+        if count == len {
+            self.record_removals(0..self.collection.read().len());
             let all = std::mem::replace(self.collection, OwnedCollection::of_type(kind));
-            all.read().iter().for_each(|removed| self.record(Operation::Remove(removed.name)));
             if let Some(inverse) = self.undo_log.take() {
                 inverse.collection_before_clear = Some(all);
             }
             return;
+        }
+        if kind == Kind::SortedSet {
+            self.record_removals(start..start + count);
+            return self.apply_within_bounds(Operation::Cut { index: start, count });
         }
         // Removed by name, because a replica may keep the elements in another order.
         let mut names = Vec::new();
@@ -250,6 +273,30 @@ impl<'a> Editor<'a> {
         }
     }
 
+    /// Records the removal of an index range of a hash, set or sorted set, which must not be empty.
+    fn record_removals(&mut self, indices: Range<usize>) {
+        self.has_changed = true;
+        let (stored, bytes_max) = (self.collection.read(), self.recorded_bytes_max);
+        let Some(to) = self.recorded_operations.as_mut().filter(|to| to.len() <= bytes_max) else {
+            return;
+        };
+        if self.allowed_features & RELEASE_0_6 != 0
+            && stored.collection_type() == Kind::SortedSet
+            && indices.len() >= RANGE_MEMBERS_MIN
+            && let [Some(first), Some(last)] = [indices.start, indices.end - 1]
+                .map(|index| stored.at(index).map(RangeRemoval::position_of))
+        {
+            self.used_features |= RELEASE_0_6;
+            return RangeRemoval::new(&first, &last).write(to);
+        }
+        for removed in stored.range(indices) {
+            if to.len() > bytes_max {
+                break;
+            }
+            Operation::Remove(removed.name).write(to);
+        }
+    }
+
     /// Removes a clamped index range from a stream. The removals are replicated by name, because a
     /// replica that is receiving a snapshot has only part of the stream.
     fn remove_stream_range(&mut self, indices: Range<usize>) {
@@ -263,11 +310,14 @@ impl<'a> Editor<'a> {
             let name_at = |index: usize, name: &mut Vec<u8>| {
                 stream.range(index..index + 1).for_each(|it| _ = it.to_name(name));
             };
-            if self.allows_range_removals && count > 1 && to.len() <= self.recorded_bytes_max {
+            if self.allowed_features & RELEASE_0_5 != 0
+                && count > 1
+                && to.len() <= self.recorded_bytes_max
+            {
                 name_at(indices.start, first);
                 name_at(indices.start + count - 1, last);
                 RangeRemoval { first, last }.write(to);
-                self.has_range_removal = true;
+                self.used_features |= RELEASE_0_5;
             } else {
                 for removed in stream.range(indices.clone()) {
                     if to.len() > self.recorded_bytes_max {
@@ -284,13 +334,16 @@ impl<'a> Editor<'a> {
     /// Replays the operations that another editor has recorded; `None` if they are malformed. The
     /// operations before a malformed one remain applied.
     pub(crate) fn replay(&mut self, operations: &[u8]) -> Option<()> {
-        let (kind, mut rest) = (self.read().layout(), PackedElements(operations));
+        let (collection_type, mut rest) =
+            (self.read().collection_type(), PackedElements(operations));
+        let (kind, mut patched) = (collection_type.layout(), Vec::new());
         while !rest.0.is_empty() {
-            if let Some(RangeRemoval { first, last }) = RangeRemoval::read(kind, &mut rest) {
-                let stream = self.read().as_stream();
-                let index = stream.count_before(first);
-                self.apply(Operation::Cut { index, count: stream.count_through(last) - index });
-                self.has_range_removal = true;
+            if let Some(range) = RangeRemoval::read(kind, &mut rest) {
+                self.replay_range_removal(range)?;
+                continue;
+            }
+            if let Some(patch) = ElementPatch::read(collection_type, &mut rest) {
+                self.replay_patch(patch, &mut patched)?;
                 continue;
             }
             let operation = Operation::read(kind, &mut rest)?;
@@ -307,6 +360,39 @@ impl<'a> Editor<'a> {
         self.has_changed = true;
         self.recorded_operations.iter_mut().for_each(|to| to.extend_from_slice(operations));
         self.replay(operations)
+    }
+
+    fn replay_range_removal(&mut self, range: RangeRemoval<'_>) -> Option<()> {
+        let stored = self.collection.read();
+        let (index, end) = if stored.collection_type() == Kind::Stream {
+            self.used_features |= RELEASE_0_5;
+            let stream = stored.as_stream();
+            (stream.count_before(range.first), stream.count_through(range.last))
+        } else {
+            self.used_features |= RELEASE_0_6;
+            let [first, last] = [range.first, range.last].map(|position| {
+                position.split_first_chunk().map(|(score, name)| (u64::from_be_bytes(*score), name))
+            });
+            let (first, last) = (first?, last?);
+            (
+                stored.partition_point(|it| (Order::Score.sort_key(it), it.name) < first),
+                stored.partition_point(|it| (Order::Score.sort_key(it), it.name) <= last),
+            )
+        };
+        self.apply(Operation::Cut { index, count: end - index });
+        Some(())
+    }
+
+    /// `new` is a buffer for the patched bytes.
+    fn replay_patch(&mut self, patch: ElementPatch<'_>, new: &mut Vec<u8>) -> Option<()> {
+        self.used_features |= RELEASE_0_6;
+        if patch.apply(base_of(self.read(), patch.target), new).ok()? {
+            self.apply_within_bounds(match patch.target {
+                PatchTarget::Index(index) => Operation::Replace(index, new),
+                PatchTarget::Field(name) => Operation::Set(Element { name, value: new }),
+            });
+        }
+        Some(())
     }
 
     /// Consumes the next operations while they remove the stream elements that followed `name`, and
@@ -370,6 +456,29 @@ impl<'a> Editor<'a> {
         self.collection.apply(self.hasher, operation);
     }
 
+    #[inline]
+    fn allows_patches_of(&self, kind: CollectionType) -> bool {
+        self.allowed_features & RELEASE_0_6 != 0 && self.collection.read().collection_type() == kind
+    }
+
+    /// As [`Self::record`], for only the bytes in which `new` differs from the stored element.
+    /// Returns false if the whole element must be recorded instead.
+    #[inline(never)]
+    fn record_patch(&mut self, target: PatchTarget<'_>, new: &[u8]) -> bool {
+        self.has_changed = true;
+        let bytes_max = self.recorded_bytes_max;
+        let Some(to) = self.recorded_operations.as_mut().filter(|to| to.len() <= bytes_max) else {
+            return true;
+        };
+        let old = base_of(self.collection.read(), target);
+        let may_patch = old.is_some() || matches!(target, PatchTarget::Field(_));
+        if may_patch && ElementPatch::write(target, old.unwrap_or_default(), new, to) {
+            self.used_features |= RELEASE_0_6;
+            return true;
+        }
+        old == Some(new)
+    }
+
     /// Marks the collection as changed, and appends the operation for replication, unless the
     /// buffer already exceeds its limit. Does not apply it.
     fn record(&mut self, operation: Operation<'_>) {
@@ -379,6 +488,13 @@ impl<'a> Editor<'a> {
         {
             operation.write(to);
         }
+    }
+}
+
+fn base_of<'a>(collection: Collection<'a>, target: PatchTarget<'_>) -> Option<&'a [u8]> {
+    match target {
+        PatchTarget::Index(index) => collection.at(index).map(|it| it.name),
+        PatchTarget::Field(name) => collection.get(name),
     }
 }
 

@@ -83,7 +83,10 @@ impl InverseOperations {
             }),
             Operation::Cut { index, count } => {
                 for old in collection.range(index..index + count) {
-                    self.push(Operation::Insert(index, old.name));
+                    self.push(match self.kind.layout() {
+                        Kind::List => Operation::Insert(index, old.name),
+                        _ => Operation::Set(old),
+                    });
                 }
             }
         }

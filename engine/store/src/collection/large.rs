@@ -279,6 +279,9 @@ impl LargeCollection {
                 );
             }
             Operation::Cut { index, count } => {
+                if let Some(by_score) = &mut self.by_score {
+                    return by_score.remove_range(elements, index, count);
+                }
                 if index + count < elements.len() {
                     self.list_head_cursor += count as u64;
                 }

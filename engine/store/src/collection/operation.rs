@@ -3,7 +3,9 @@
 use piccolo_schema::time::UnixMillis;
 
 use super::element::{Element, PackedElements, write_varint};
-use super::kind::Kind;
+use super::kind::{CollectionType, Kind};
+use super::page::Order;
+use super::patch::ElementPatch;
 use super::small::{PackedExpiry, decode_expiry, encode_expiry};
 
 /// The first byte of an encoded `Operation::Set`, which puts one element; not the set type.
@@ -18,6 +20,8 @@ const TAG_SET_EXPIRY: u8 = 7;
 const TAG_SET_WATERMARK: u8 = 8;
 /// The first byte of an encoded [`RangeRemoval`], which needs the feature `RELEASE_0_5`.
 const TAG_REMOVE_NAME_RANGE: u8 = 9;
+/// The first byte of an encoded [`ElementPatch`], which needs the feature `RELEASE_0_6`.
+pub(super) const TAG_PATCH: u8 = 10;
 
 /// The first byte of the names of a stream's entries, as opposed to its metadata and groups.
 pub const STREAM_ENTRY_TAG: u8 = 1;
@@ -46,8 +50,8 @@ pub enum Operation<'a> {
     Insert(usize, &'a [u8]),
     /// Replaces the string at this index of a list, or appends it if the index is the length.
     Replace(usize, &'a [u8]),
-    /// Removes `count` elements from `index` on. For a stream this is only used locally: its
-    /// removals are replicated by name.
+    /// Removes `count` elements from `index` on. For a stream or a sorted set this is only used
+    /// locally: their removals are replicated by name.
     Cut {
         /// The first element.
         index: usize,
@@ -132,6 +136,9 @@ impl<'a> Operation<'a> {
 /// The operation that removes a stream's elements from one name to another, both included. Only a
 /// [change that allows it](crate::keyspace::Changes::allows_range_removals) has one, and
 /// [`Operation::read`] refuses it.
+///
+/// In a sorted set, the range is one of [positions](Self::position_of) instead of names. That needs
+/// the feature `RELEASE_0_6`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RangeRemoval<'a> {
@@ -147,6 +154,16 @@ impl<'a> RangeRemoval<'a> {
         Self { first, last }
     }
 
+    /// The length of the score at the start of a position.
+    #[doc(hidden)]
+    pub const SCORE_BYTES: usize = size_of::<u64>();
+
+    /// A member's score and name, as bytes that sort in the order of a sorted set.
+    #[doc(hidden)]
+    pub fn position_of(member: Element<'_>) -> Vec<u8> {
+        [&Order::Score.sort_key(member).to_be_bytes(), member.name].concat()
+    }
+
     /// Appends the encoded operation to `to`.
     pub fn write(self, to: &mut Vec<u8>) {
         to.push(TAG_REMOVE_NAME_RANGE);
@@ -156,7 +173,8 @@ impl<'a> RangeRemoval<'a> {
     /// Consumes the next operation if it is a valid range removal.
     #[inline]
     pub fn read(kind: Kind, from: &mut PackedElements<'a>) -> Option<Self> {
-        let (Kind::Stream, [TAG_REMOVE_NAME_RANGE, rest @ ..]) = (kind, from.0) else {
+        let (Kind::Stream | Kind::SortedSet, [TAG_REMOVE_NAME_RANGE, rest @ ..]) = (kind, from.0)
+        else {
             return None;
         };
         let mut rest = PackedElements(rest);
@@ -166,11 +184,13 @@ impl<'a> RangeRemoval<'a> {
     }
 }
 
-/// Whether any of the encoded operations on a stream is a [`RangeRemoval`].
-pub(crate) fn removes_range(operations: &[u8]) -> bool {
+/// Whether any of the encoded operations is an [`ElementPatch`] or a [`RangeRemoval`].
+pub(crate) fn has_patch_or_range(kind: CollectionType, operations: &[u8]) -> bool {
     let mut rest = PackedElements(operations);
-    while RangeRemoval::read(Kind::Stream, &mut rest).is_none() {
-        if Operation::read(Kind::Stream, &mut rest).is_none() {
+    while RangeRemoval::read(kind.layout(), &mut rest).is_none()
+        && ElementPatch::read(kind, &mut rest).is_none()
+    {
+        if Operation::read(kind.layout(), &mut rest).is_none() {
             return false;
         }
     }

@@ -59,6 +59,20 @@ impl SecondaryIndex {
         }
     }
 
+    /// Removes `count` elements from `index` on, which must exist, and also from `primary`. It does
+    /// not search the index, which takes many lookups among long names with equal keys.
+    #[inline(never)]
+    pub(super) fn remove_range(&mut self, primary: &mut Sequence, index: usize, count: usize) {
+        let start = self.sequence.location_of_index(index);
+        for stored in self.sequence.elements_from(start).take(count) {
+            let element = resolve(primary, stored);
+            self.saved_bytes -= referenced_hash(stored).map_or(0, |_| saving_of(element));
+            let (location, _) = primary.find_existing(element);
+            primary.remove_within_page(location, 1);
+        }
+        self.sequence.remove_range(index, count);
+    }
+
     /// The number of elements before an element of `primary`.
     #[inline]
     pub(super) fn rank(&self, primary: &Sequence, element: Element<'_>) -> usize {

@@ -46,6 +46,12 @@ fn edit_list((action, name, number): Step, editor: &mut Editor<'_>, model: &mut 
 }
 
 fn edit_named((action, name, number): Step, editor: &mut Editor<'_>, model: &mut Vec<Pair>) {
+    if editor.read().layout() == Kind::SortedSet && action == 0 && number % 4 == 0 {
+        model.sort_by(|a, b| (score(a), &a.0).partial_cmp(&(score(b), &b.0)).unwrap());
+        let start = name % (model.len() + 1);
+        model.drain(start..model.len().min(start + number % 11));
+        return editor.cut(start..start + number % 11);
+    }
     let name = text(name);
     let old = model.iter().position(|pair| pair.0 == name).map(|at| model.remove(at));
     assert_eq!(editor.read().get(&name), old.as_ref().map(|old| &old.1[..]));
@@ -123,6 +129,7 @@ proptest! {
     fn a_collection_and_its_replica_match_a_model_as_they_grow_and_shrink(
         kind in select(CollectionType::ALL),
         hash_bits in select(&[u64::MAX, 7 << 61, 0]),
+        features in select(&[0, u64::MAX]),
         steps in vec((0..8_u8, 0..300_usize, 0..1000_usize), 0..500),
     ) {
         let hasher = HASHER.with_hash_mask(hash_bits);
@@ -132,7 +139,8 @@ proptest! {
         let mut model = Vec::new();
         for steps in [steps, removals].concat().chunks(50) {
             let mut operations = Vec::new();
-            let mut editor = Editor::new(&mut owned, &hasher, Some(&mut operations));
+            let mut editor =
+                Editor::new(&mut owned, &hasher, Some(&mut operations)).with_features(features);
             for step in steps {
                 edit(*step, &mut editor, &mut model);
             }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use piccolo_schema::database::Database;
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
@@ -37,6 +38,10 @@ pub struct Changes {
     pub avoids_renames: bool,
     /// Every member can read a [`RangeRemoval`](crate::collection::RangeRemoval). A setting too.
     pub allows_range_removals: bool,
+    /// Every member can read a patch of an element, and a range removal in a sorted set. A setting
+    /// too.
+    #[doc(hidden)]
+    pub allows_release_0_6: bool,
     /// The records are only kept for later, so they may have nearly 4 GiB. A setting too.
     pub is_tentative: bool,
     /// The keyspace events, which outlast [`Self::clear`]: an execution has them without a change
@@ -51,6 +56,13 @@ impl Changes {
     #[inline]
     pub(super) fn bytes_max(&self) -> usize {
         if self.is_tentative { TENTATIVE_CHANGE_BYTES_MAX } else { CHANGE_BYTES_MAX }
+    }
+
+    /// The features that the operations on a collection may need.
+    #[inline]
+    pub(super) fn allowed_features(&self) -> u64 {
+        (u64::from(self.allows_range_removals) * RELEASE_0_5)
+            | (u64::from(self.allows_release_0_6) * RELEASE_0_6)
     }
 
     /// Appends a record and its span. If the records then exceed their limit, discards them

@@ -129,19 +129,18 @@ impl Keyspace<'_> {
             self.tables.selected.take_collection_to_edit(key.hash, key.bytes)?
         };
         let bytes_max = self.changes.as_ref().map_or(CHANGE_BYTES_MAX, |it| it.bytes_max());
-        let allows_range_removals =
-            self.changes.as_ref().is_some_and(|it| it.allows_range_removals);
+        let features = self.changes.as_ref().map_or(0, |it| it.allowed_features());
         let operations = self.changes.as_mut().map(|changes| &mut changes.collection_operations);
         let inverse = step.and_then(|step| self.undo.as_mut()?.inverse_operations_mut(step));
         let inverse_bytes = inverse.as_ref().map_or(0, |inverse| inverse.bytes());
         let mut editor = Editor::new(&mut collection, &self.hasher, operations)
             .with_recorded_bytes_max(bytes_max)
-            .with_range_removals(allows_range_removals)
+            .with_features(features)
             .with_time(self.now)
             .with_undo_log(inverse);
         let result = edit(&mut editor);
         let has_changed = editor.has_changed();
-        self.tables.note_range_removal(editor.has_range_removal());
+        self.tables.note_features(editor.used_features());
         if let Some(step) = step {
             self.account_for_recorded_edit(step, inverse_bytes, collection.read());
         } else if has_changed && must_save {

@@ -22,6 +22,10 @@ const COMMANDS: &str = "XADD s * f 1; XADD s * f 2; XTRIM s MAXLEN 0; \
     EVAL redis.call('INCR','hot')redis.call('INCR',KEYS[1]) 2 a# hot; \
     EVAL redis.call('INCR','hot')redis.call('DBSIZE') 2 b# hot";
 
+/// Edits for which release 0.6.0 has shorter operations.
+const EDITS: &str = "JSON.SET j $ [1000000,2000000,3000000]; JSON.NUMINCRBY j $[1] #; BF.ADD f #; \
+    ZADD z 1 a 2 b 3 c 4 d; ZREMRANGEBYRANK z 0 2; MULTI; BF.ADD f x#; INCR hot; EXEC";
+
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn an_older_node_gets_no_request_that_it_cannot_read() {
@@ -37,14 +41,52 @@ fn an_older_node_gets_no_request_that_it_cannot_read() {
         world.hosts[0].unknown_features = unknown_features;
         start_all(&mut world, 3);
         world.settle(60 * SECOND);
-        assert_commands_work(&mut world);
+        assert_commands_work(&mut world, COMMANDS);
     }
 }
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn nodes_can_return_to_a_release_until_the_last_one_stops_being_compatible() {
-    let release = Release::OLDEST;
+    assert_upgrade_is_reversible(Release::OLDEST, COMMANDS);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn edits_need_a_new_format_only_after_the_last_node_has_left_release_0_5() {
+    assert_upgrade_is_reversible("0.5.0".parse().unwrap(), EDITS);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_node_that_returns_with_release_0_5_gets_no_patch_that_it_has_missed() {
+    let release: Release = "0.5.0".parse().unwrap();
+    let mut world = World::with_replicas(0, &[1; 3], 3);
+    for host in 0..3 {
+        world.give_drive(host, Persistence::Keys, SyncPolicy::Always);
+    }
+    world.hosts[0].compatible_with = Some(release);
+    start_all(&mut world, 3);
+    world.settle(60 * SECOND);
+    assert_commands_work(&mut world, EDITS);
+    world.terminate(0);
+    world.drain(&[0]);
+    world.settle(60 * SECOND);
+    assert_commands_work(&mut world, EDITS);
+    world.start(0, &StartMode::Join(vec![0, 1, 2]));
+    world.settle(60 * SECOND);
+    assert_commands_work(&mut world, EDITS);
+    assert_eq!(opens_directories(&mut world, release), [true, false, false]);
+}
+
+fn opens_directories(world: &mut World, release: Release) -> [bool; 3] {
+    [0, 1, 2].map(|host| {
+        let mut loader = WalLoader::new(world.drive(host).disk.fork(), "node").unwrap();
+        loader.node_file.limit_format(release.directory_format).is_ok()
+    })
+}
+
+fn assert_upgrade_is_reversible(release: Release, commands: &str) {
     let mut world = World::with_replicas(0, &[1; 3], 3);
     for host in 0..3 {
         world.give_drive(host, Persistence::Keys, SyncPolicy::Always);
@@ -53,11 +95,8 @@ fn nodes_can_return_to_a_release_until_the_last_one_stops_being_compatible() {
     start_all(&mut world, 3);
     world.settle(60 * SECOND);
     let release_opens = |world: &mut World| {
-        assert_commands_work(world);
-        [0, 1, 2].map(|host| {
-            let mut loader = WalLoader::new(world.drive(host).disk.fork(), "node").unwrap();
-            loader.node_file.limit_format(release.directory_format).is_ok()
-        })
+        assert_commands_work(world, commands);
+        opens_directories(world, release)
     };
     // The first node returns to the release. Then each node runs this version without the flag.
     for (host, unknown_features) in [(0, SUPPORTED & !release.features), (0, 0), (1, 0), (2, 0)] {
@@ -72,10 +111,10 @@ fn nodes_can_return_to_a_release_until_the_last_one_stops_being_compatible() {
     assert_eq!(release_opens(&mut world), [false; 3], "the commands should need a new format");
 }
 
-fn assert_commands_work(world: &mut World) {
+fn assert_commands_work(world: &mut World, template: &str) {
     let clients = [1, 1, 2, 2].map(|host| world.add_scripted_client(host));
     for number in 0..20 {
-        let commands = COMMANDS.replace('#', &number.to_string());
+        let commands = template.replace('#', &number.to_string());
         for client in clients {
             let script = commands.split("; ").map(|text| (line(text), Expected::Recorded));
             world.clients[client].script.extend(script);
@@ -85,7 +124,7 @@ fn assert_commands_work(world: &mut World) {
     }
     for client in clients {
         let replies = &world.clients[client].replies;
-        assert_eq!(replies.len(), 20 * COMMANDS.split("; ").count());
+        assert_eq!(replies.len(), 20 * template.split("; ").count());
         assert!(!replies.iter().any(|it| matches!(it, Value::Error(_))), "{replies:?}");
     }
 }

@@ -42,6 +42,8 @@ pub(super) const SETS: Family = Family {
         "ZRANGESTORE @z0 @z1 2.~ +inf BYSCORE",
         "COPY @z0 @z1 REPLACE; ZADD @z0 % %; COPY @z0 @z1 REPLACE;",
         "RENAME @s0 @s1",
+        "ZREMRANGEBYRANK @z0 1 3",
+        "ZADD @z0 % % % % % %; ZREMRANGEBYSCORE @z1 4 12;",
     ],
 };
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::{ClusterId, Version};
 use piccolo_schema::lender::Lender;
 use piccolo_store::apply::apply_one;
-use piccolo_store::collection::{CollectionType, Element, Kind, Operation, RangeRemoval};
+use piccolo_store::collection::{CollectionType, Editor, Element, Kind, Operation, RangeRemoval};
+use piccolo_store::keyspace::{Changes, Keyspace};
 use piccolo_store::records::Rename;
 use piccolo_store::{Entry, KeyHasher, Tables};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -35,6 +36,32 @@ fn any_records_give_the_keys_that_a_replica_has() {
     }
 }
 
+#[test]
+fn patches_and_ranges_of_scores_give_the_keys_that_the_leader_has() {
+    for seed in 0..60 {
+        let mut random = Random(Xoshiro256PlusPlus::seed_from_u64(seed));
+        let (mut tables, mut changes) = (Tables::new(), Changes::default());
+        changes.allows_release_0_6 = true;
+        let (now, version) = (UnixMillis(0), Version::unpacked(1));
+        let mut keyspace = Keyspace::new(&mut tables, HASHER, now, version, Some(&mut changes));
+        for kind in [CollectionType::Json, CollectionType::Bloom, CollectionType::SortedSet] {
+            for _ in 0..5 * seed + 5 {
+                let name = [kind as u8];
+                keyspace.alter_of_type(keyspace.key(&name), kind, |it| random.edit(it)).unwrap();
+            }
+        }
+        assert_eq!(
+            replayed(&changes.records),
+            stored(&tables),
+            "seed {seed}: cargo test patches_and"
+        );
+    }
+}
+
+fn is_unordered(kind: Option<CollectionType>) -> bool {
+    kind.is_some_and(|it| matches!(it.layout(), Kind::Hash | Kind::SortedSet))
+}
+
 fn item(element: Element<'_>, at: Option<UnixMillis>) -> Item {
     (element.name.to_vec(), element.value.to_vec(), at)
 }
@@ -53,7 +80,7 @@ fn replayed(records: &[u8]) -> Contents {
                 })?;
             }
         }
-        if kind == Some(CollectionType::Hash) {
+        if is_unordered(kind) {
             items.sort();
         }
         let name = (key.database, key.name.to_vec());
@@ -73,7 +100,7 @@ fn stored(tables: &Tables) -> Contents {
                 Ok(it) => it.unwrap().iter_with_expiry().map(|(it, at)| item(it, at)).collect(),
                 Err(_) => vec![(entry.value.to_vec(), Vec::new(), None)],
             };
-            if entry.collection_type() == Some(CollectionType::Hash) {
+            if is_unordered(entry.collection_type()) {
                 items.sort();
             }
             if !items.is_empty() {
@@ -99,6 +126,25 @@ impl Random {
 
     fn string(&mut self) -> Vec<u8> {
         vec![self.below(256) as u8; if self.below(50) == 0 { 3000 } else { self.below(9) }]
+    }
+
+    fn edit(&mut self, editor: &mut Editor<'_>) {
+        let (stored, name) = (editor.read(), &[0; 40][..self.below(40)]);
+        let (kind, index) = (stored.collection_type(), self.below(stored.len() + 1));
+        let old = match kind {
+            CollectionType::Json => stored.at(index).map(|it| it.name),
+            _ => stored.get(name),
+        };
+        let mut new = old.unwrap_or(&[0; 40]).to_vec();
+        let at = self.below(new.len());
+        new.splice(at..at + self.below(2), [self.below(256) as u8]);
+        match (kind, self.below(12)) {
+            (_, 0) => editor.cut(index..index + self.below(6)),
+            (CollectionType::Json, 1..6) => editor.insert([0, index][self.below(2)], &new),
+            (CollectionType::Json, _) => editor.replace(index, &new),
+            (CollectionType::Bloom, _) => _ = editor.set(name, &new),
+            _ => _ = editor.set_score(name, self.below(4) as f64 - 2.0),
+        }
     }
 
     fn record(&mut self) -> Vec<u8> {

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_5, RENAMES};
+use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6, RENAMES, has};
 use piccolo_schema::ids::{NodeId, Version};
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Records, SlotMessage};
@@ -20,10 +20,11 @@ use super::change_feed::{Delta, SlotChange};
 use super::disk_quorum::needs_own_disk;
 use super::local_slot::LocalSlot;
 use super::observer::Observer;
-use super::system_keys::change_needs_release_0_5;
+use super::system_keys::features_of_change;
 use super::system_keys::is_exported;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::simulation::{self, Path};
 
 impl<O: Observer> Replicas<O> {
     /// Calls `run` on a slot that this shard leads, then versions and replicates its changes.
@@ -163,6 +164,9 @@ impl<O: Observer> Replicas<O> {
             },
         )?;
         local_slot.update_group_size();
+        if simulation::IS_ENABLED {
+            count_newer_operations(records);
+        }
         if let Some(disk) = &mut self.feed.disk {
             let is_needed = || local_slot.group.as_ref().is_some_and(|it| needs_own_disk(env, it));
             disk.on_follower_change(slot, &local_slot.table, records, is_needed);
@@ -211,10 +215,11 @@ impl<O: Observer> Replicas<O> {
 /// Changes with a rename record. Snapshots in progress need different records, and older nodes
 /// cannot decode a rename.
 impl<O: Observer> Replicas<O> {
-    /// Enables rename records and range removals only while every live member can decode them.
+    /// Enables renames, range removals and patches only while every live member can decode them.
     pub(crate) fn update_rename_support(&mut self, context: &Context) {
         self.scratch.changes.avoids_renames = !context.members.supports(RENAMES);
         self.scratch.changes.allows_range_removals = context.members.supports(RELEASE_0_5);
+        self.scratch.changes.allows_release_0_6 = context.members.supports(RELEASE_0_6);
     }
 
     /// Sends a change with a rename to the followers. Each snapshot in progress gets the change's
@@ -260,7 +265,8 @@ impl<O: Observer> Replicas<O> {
     /// Whether records or slots may have to be withheld from a peer.
     #[inline]
     pub(crate) fn has_older_peer(env: &ShardEnv) -> bool {
-        !env.context.members.supports(RELEASE_0_5) || !env.peers.on_old_release.is_empty()
+        !env.context.members.supports(RELEASE_0_5 | RELEASE_0_6)
+            || !env.peers.on_old_release.is_empty()
     }
 
     /// Withholds a message from a node that cannot decode its records, and then needs a snapshot.
@@ -275,15 +281,18 @@ impl<O: Observer> Replicas<O> {
     ) -> bool {
         let lacks_renames = env.peers.on_old_release.contains(&to);
         let is_new = |records: &[u8]| {
-            change_needs_release_0_5(records)
+            let features = features_of_change(records);
+            env.peers.lacks(to, features)
                 || lacks_renames
-                    && (records::has_rename(records) || records::has_field_expiry(records))
+                    && (features != 0
+                        || records::has_rename(records)
+                        || records::has_field_expiry(records))
         };
         let has_new_records = |change: &Change| match &change.kind {
             ChangeKind::Data(records) => is_new(records),
             ChangeKind::Empty | ChangeKind::Config(_) => false,
         };
-        let withholds = (lacks_renames || env.peers.lacks(to, RELEASE_0_5))
+        let withholds = (lacks_renames || env.peers.lacks(to, RELEASE_0_5 | RELEASE_0_6))
             && match &message.body {
                 Body::Append { changes, .. } => changes.iter().any(has_new_records),
                 Body::Piece { records, .. } => is_new(records),
@@ -298,6 +307,14 @@ impl<O: Observer> Replicas<O> {
             self.pending_checks.slots_to_check_for_migration.insert(message.slot);
         }
         withholds
+    }
+}
+
+fn count_newer_operations(mut records: &[u8]) {
+    while let Ok(Some((_, record))) = records::take_next(&mut records) {
+        let path =
+            if record.has_module_type() { Path::PatchedElement } else { Path::RemovedMemberRange };
+        path.count_if(has(record.required_features(), RELEASE_0_6));
     }
 }
 

@@ -20,9 +20,7 @@ pub(super) fn require_format_for_records(wal: &mut WalBuffer, mut records: &[u8]
     while let Ok(Some((database, record))) = records::take_next(&mut records) {
         if let Some(key) = record.key().filter(|_| database == Database::SYSTEM) {
             require_format_for_key(wal, key);
-            if is_intent_of_release_0_5(&record) {
-                wal.require_release_0_5_format();
-            }
+            wal.require_format_for_features(features_of_system_record(&record));
         }
     }
 }
@@ -31,29 +29,33 @@ pub(super) fn require_format_for_records(wal: &mut WalBuffer, mut records: &[u8]
 pub(super) fn require_format_for_tables(wal: &mut WalBuffer, tables: &Tables, hasher: &KeyHasher) {
     for_each_system_entry(tables, hasher, |entry| {
         require_format_for_key(wal, entry.key);
-        if is_intent_of_release_0_5(&Record::Put(entry)) {
-            wal.require_release_0_5_format();
-        }
+        wal.require_format_for_features(features_of_system_record(&Record::Put(entry)));
     });
 }
 
-/// Whether release 0.4.0 cannot read a record of a change, or of an intent that it stores.
-pub(super) fn change_needs_release_0_5(mut records: &[u8]) -> bool {
-    std::iter::from_fn(|| records::take_next(&mut records).ok()?).any(|(database, record)| {
-        record.needs_release_0_5()
-            || database == Database::SYSTEM && is_intent_of_release_0_5(&record)
+/// The [required features](Record::required_features) of a change, and of intents that it stores.
+pub(super) fn features_of_change(mut records: &[u8]) -> u64 {
+    let each = std::iter::from_fn(|| records::take_next(&mut records).ok()?);
+    each.fold(0, |all, (database, record)| {
+        let stored =
+            if database == Database::SYSTEM { features_of_system_record(&record) } else { 0 };
+        all | stored | record.required_features()
     })
 }
 
 /// An intent's records follow a slot number.
-pub(crate) fn intent_needs_release_0_5(intent: &[u8]) -> bool {
-    intent.get(size_of::<u16>()..).is_some_and(records::need_release_0_5)
+pub(crate) fn features_of_intent(intent: &[u8]) -> u64 {
+    intent.get(size_of::<u16>()..).map_or(0, records::required_features)
 }
 
-/// For a record of the system database.
-fn is_intent_of_release_0_5(record: &Record<'_>) -> bool {
-    matches!(record, Record::Put(entry) if entry.key.starts_with(INTENT_PREFIX)
-        && intent_needs_release_0_5(entry.value))
+/// Those of the intent that it stores, if any.
+fn features_of_system_record(record: &Record<'_>) -> u64 {
+    match record {
+        Record::Put(entry) if entry.key.starts_with(INTENT_PREFIX) => {
+            features_of_intent(entry.value)
+        }
+        _ => 0,
+    }
 }
 
 fn require_format_for_key(wal: &mut WalBuffer, key: &[u8]) {

@@ -6,6 +6,7 @@ use piccolo_schema::time::UnixMillis;
 use super::*;
 use crate::Entry;
 use crate::collection::Element;
+use crate::collection::Kind;
 use crate::records::Rename;
 
 const LARGE: usize = EDIT_OPERATIONS_MIN + 1;

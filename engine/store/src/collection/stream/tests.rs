@@ -116,13 +116,13 @@ proptest! {
         for (action, prefix, first, stride, count) in bursts {
             let mut operations = Vec::new();
             let mut editor = Editor::new(&mut owned, &HASHER, Some(&mut operations))
-                .with_range_removals(allows_ranges);
+                .with_features(if allows_ranges { u64::MAX } else { 0 });
             for step in 0..count {
                 let name = name(prefix, first.wrapping_add_signed(step * stride));
                 let number = (first as usize + (step * count) as usize) % 1000;
                 edit(action, name, number, &mut editor, &mut model);
             }
-            prop_assert!(allows_ranges || !editor.has_range_removal());
+            prop_assert!(allows_ranges || editor.used_features() == 0);
             Editor::new(&mut replica, &HASHER, None).replay(&operations).unwrap();
             check(&owned, &model);
             check(&replica, &model);

@@ -48,6 +48,8 @@ pub(super) const MALFORMED_ERROR: &[u8] =
     b"-ERR the records are malformed, or do not fit their slot\r\n";
 const OLD_MEMBER_ERROR: &[u8] = b"-ERR a member of the cluster runs a version without JSON \
     documents and Bloom filters: upgrade every node, and remove any --compatible-with\r\n";
+const NEWER_EDIT_ERROR: &[u8] = b"-ERR a member of the cluster cannot read the changes in this \
+    backup: restore it with the version of piccolo that the backed up nodes ran\r\n";
 const LOCKED_ERROR: &[u8] = b"-TRYAGAIN a transaction or another restore has locked a slot\r\n";
 pub(super) const FULL_ERROR: &[u8] = b"-OOM a node has reached its memory limit\r\n";
 pub(super) const EVICTED_ERROR: &[u8] =
@@ -211,6 +213,9 @@ pub(super) fn whole_record_bytes(
         }
         if record.has_module_type() && !context.members.supports(MODULE_TYPES) {
             return Err(OLD_MEMBER_ERROR);
+        }
+        if !context.members.supports(record.required_features()) {
+            return Err(NEWER_EDIT_ERROR);
         }
     }
     if rest.len() <= rest_bytes_max { Ok(bytes.len() - rest.len()) } else { Err(MALFORMED_ERROR) }

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{PARALLEL_COMMIT, RELEASE_0_5};
+use piccolo_schema::features::{PARALLEL_COMMIT, RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::ids::{Era, NodeId, Slot};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::Moment;
@@ -29,7 +29,7 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::system_keys::{
-    DECISION_PREFIX, INTENT_PREFIX, STAGED_PREFIX, for_each_system_entry, intent_needs_release_0_5,
+    DECISION_PREFIX, INTENT_PREFIX, STAGED_PREFIX, features_of_intent, for_each_system_entry,
     is_transaction_key,
 };
 
@@ -47,9 +47,7 @@ pub(super) fn encode_intent(decision_slot: Slot, records: &[u8]) -> Vec<u8> {
 pub(super) fn require_format_for_intent(replicas: &mut Replicas, intent: &[u8]) {
     let Some(disk) = &mut replicas.feed.disk else { return };
     disk.wal.require_transactions_format();
-    if intent_needs_release_0_5(intent) {
-        disk.wal.require_release_0_5_format();
-    }
+    disk.wal.require_format_for_features(features_of_intent(intent));
 }
 
 pub(super) fn put_intent(keyspace: &mut Keyspace<'_>, id: AttemptId, intent: &[u8]) {
@@ -193,6 +191,9 @@ pub(crate) fn has_transactions_unsupported_by(
         || locks.holders.iter().any(|it| it.is_staged() || it.intent_version.is_some());
     !locks.is_empty() && env.peers.on_old_release.contains(&node)
         || has_parallel_commit && env.peers.lacks(node, PARALLEL_COMMIT)
-        || env.peers.lacks(node, RELEASE_0_5)
-            && locks.holders.iter().any(|it| records::need_release_0_5(&it.writes.records))
+        || env.peers.lacks(node, RELEASE_0_5 | RELEASE_0_6)
+            && locks
+                .holders
+                .iter()
+                .any(|it| env.peers.lacks(node, records::required_features(&it.writes.records)))
 }
