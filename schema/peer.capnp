@@ -385,6 +385,14 @@ struct CommitStep {
     install @7 :Void;
     checkEra @8 :UInt64;   # only in a cache (feature bit 57)
     deleteKeys @9 :Void;   # likewise
+    writePage :group {     # feature bit 57
+      stepCount @10 :UInt32;
+      database @11 :UInt8;
+      key @12 :Data;
+      valueBytes @13 :UInt64;
+      offset @14 :UInt64;  # the length of the earlier pages' records
+      records @15 :Data;   # without keys; empty after the last page
+    }
   }
 }
 

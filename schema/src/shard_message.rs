@@ -26,6 +26,8 @@ use crate::peer_capnp::shard_message as wire;
 pub use blocked_clients::BlockedClients;
 use cache::{CacheReport, LostSlots};
 use code::CodeMessage;
+#[doc(hidden)]
+pub use commit_step::ValuePage;
 pub use commit_step::{AttemptBytes, CommitStep};
 pub use permits::{Permit, PermitGrant, PermitRequest};
 use shard_sweep::{ShardSweep, SweptSlots};
@@ -139,7 +141,10 @@ impl ShardMessage {
             | Self::PermitGrant(_)
             | Self::RenewLocks(_)
             | Self::LocksRenewed => RELEASE_0_5,
-            Self::CommitStep(_, CommitStep::CheckEra(_) | CommitStep::DeleteKeys)
+            Self::CommitStep(
+                _,
+                CommitStep::CheckEra(_) | CommitStep::DeleteKeys | CommitStep::WritePage(_),
+            )
             | Self::EndResubscription(_)
             | Self::ResubscriptionEnded(_)
             | Self::Code(_)
@@ -183,7 +188,9 @@ impl ShardMessage {
             | Self::Code(_)
             | Self::LocksRenewed => false,
             Self::Transfer(transfer) => matches!(transfer, Transfer::Write { .. }),
-            Self::CommitStep(_, step) => matches!(step, CommitStep::Stage { .. }),
+            Self::CommitStep(_, step) => {
+                matches!(step, CommitStep::Stage { .. } | CommitStep::WritePage(_))
+            }
         }
     }
 
@@ -323,6 +330,17 @@ mod tests {
             std::sync::Arc::new(cache::ActiveList { number: 3, nodes: [(NodeId(1), 2)].into() });
         let ballot = |round| cache::Ballot { round, proposer: NodeId(u128::MAX) };
         for message in [
+            ShardMessage::CommitStep(
+                [1; 26],
+                CommitStep::WritePage(ValuePage {
+                    step_count: 2,
+                    database: Database::new(3).unwrap(),
+                    key: vec![4],
+                    value_bytes: 5,
+                    offset: 6,
+                    records: vec![7],
+                }),
+            ),
             ShardMessage::CacheReport(Box::default()),
             ShardMessage::CacheReport(Box::new(CacheReport {
                 from: NodeId(1),

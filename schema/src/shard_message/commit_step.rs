@@ -1,5 +1,7 @@
-//! The steps of a parallel commit. `docs/internals/two-phase-commit.md` explains the protocol.
+//! The steps of a parallel commit, and others that run under an attempt's locks.
+//! `docs/internals/two-phase-commit.md` explains the protocol.
 
+use crate::database::Database;
 use crate::ids::{Era, Slot};
 use crate::peer_capnp::commit_step as wire;
 
@@ -33,6 +35,27 @@ pub enum CommitStep {
     /// In a cache: deletes an intent whose outcome is unknown, and the keys that it would change.
     #[doc(hidden)]
     DeleteKeys,
+    /// Adds a page to a hidden key, which the commit renames. It is never repeated.
+    #[doc(hidden)]
+    WritePage(ValuePage),
+}
+
+/// A page of the new value of a key that the attempt has just deleted.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ValuePage {
+    /// How many earlier steps of the attempt the slot must have executed. Pages do not count.
+    pub step_count: u32,
+    /// The database of the key.
+    pub database: Database,
+    /// The key that gets the value.
+    pub key: Vec<u8>,
+    /// About how much memory the whole value takes.
+    pub value_bytes: usize,
+    /// The length of the earlier pages' records.
+    pub offset: usize,
+    /// Records without keys. They are empty after the last page, which completes the value.
+    pub records: Vec<u8>,
 }
 
 impl CommitStep {
@@ -52,6 +75,15 @@ impl CommitStep {
             Self::Install => to.set_install(()),
             Self::CheckEra(era) => to.set_check_era(era.0),
             Self::DeleteKeys => to.set_delete_keys(()),
+            Self::WritePage(page) => {
+                let mut to = to.init_write_page();
+                to.set_step_count(page.step_count);
+                to.set_database(page.database.number());
+                to.set_key(&page.key);
+                to.set_value_bytes(page.value_bytes as u64);
+                to.set_offset(page.offset as u64);
+                to.set_records(&page.records);
+            }
         }
     }
 
@@ -73,6 +105,14 @@ impl CommitStep {
             wire::Install(()) => Self::Install,
             wire::CheckEra(era) => Self::CheckEra(Era(era)),
             wire::DeleteKeys(()) => Self::DeleteKeys,
+            wire::WritePage(it) => Self::WritePage(ValuePage {
+                step_count: it.get_step_count(),
+                database: Database::new(it.get_database())?,
+                key: it.get_key().ok()?.to_vec(),
+                value_bytes: it.get_value_bytes() as usize,
+                offset: it.get_offset() as usize,
+                records: it.get_records().ok()?.to_vec(),
+            }),
         };
         Some((from.get_attempt().ok()?.try_into().ok()?, step))
     }

@@ -10,7 +10,8 @@ pub enum Transfer {
     Read(Vec<ValueRead>),
     /// The reply to `Read`: one part for each read.
     Parts(Vec<ValuePart>),
-    /// Changes a value, without keyspace events. The reply is `+OK`.
+    /// Changes a value, without keyspace events. The reply is the length of the change's records,
+    /// or `+OK` from release 0.5.0.
     Write {
         /// The key of the value.
         key: Vec<u8>,
