@@ -275,6 +275,13 @@ pub fn has_rename(mut records: &[u8]) -> bool {
         .any(|(_, record)| matches!(record, Record::Rename(_)))
 }
 
+/// Whether any of them renames a hidden key, which is in the system database.
+#[doc(hidden)]
+pub fn has_rename_of_hidden_key(mut records: &[u8]) -> bool {
+    std::iter::from_fn(|| take_next(&mut records).ok()?)
+        .any(|it| matches!(it, (Database::SYSTEM, Record::Rename(_))))
+}
+
 /// Whether any of the records that can be read sets or removes the expiry time of a hash field.
 pub fn has_field_expiry(mut records: &[u8]) -> bool {
     std::iter::from_fn(|| take_next(&mut records).ok()?).any(|(_, record)| match record {

@@ -102,6 +102,12 @@ impl Keyspace<'_> {
         self.tables.bytes() + cleared.map(Tables::bytes).sum::<usize>()
     }
 
+    /// The length of this execution's records so far.
+    #[doc(hidden)]
+    pub fn recorded_bytes(&self) -> usize {
+        self.changes.as_ref().map_or(0, |changes| changes.records.len())
+    }
+
     /// Marks the execution as dirty, and adds the record to `changes`, if they are collected.
     #[inline]
     pub(super) fn record_change(&mut self, hash: u64, record: &Record<'_>) {

@@ -1,6 +1,7 @@
 //! Writes that take effect later, or in another slot: they are kept as records, and then executed
 //! again.
 
+use piccolo_schema::database::Database;
 use piccolo_schema::time::UnixMillis;
 
 use super::{Key, KeyEvent, Keyspace, UndoLog};
@@ -215,6 +216,9 @@ impl Keyspace<'_> {
                 self.set_expires_if_different(key, expires);
             }
             Record::Rename(Rename { database, target, .. }) => {
+                if self.database() == Database::SYSTEM {
+                    self.inspect(key).ok_or(NotARecord)?;
+                }
                 self.rename(key, database, self.key(target));
             }
             Record::Delete(_) => {

@@ -14,9 +14,15 @@ use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 use super::cut::Cut;
 use super::stream::Stream;
 use crate::shard::replicas::change_feed::{Delta, SlotChange};
+use crate::simulation::Threshold;
 
 /// A scan inside a list or stream must be faster than the appends, or it would never end.
 const SCAN_BYTES_PER_CHANGE_BYTE: usize = 2;
+
+/// A renamed value that the backup lacks is copied in one turn if it has at most this size, or this
+/// share of its slot. Otherwise the slot is scanned again, over many turns.
+const COPIED_VALUE_BYTES_MAX: Threshold = Threshold { normal: 16 << 20, low: 64 };
+const COPIED_VALUE_SHARE_DIVISOR: usize = 4;
 
 /// One backup's state in a shard.
 #[derive(Debug)]
@@ -104,9 +110,13 @@ impl Capture {
         let passed = match (delta, cursor) {
             (_, None) if !self.scanned.contains(slot) => return,
             (Delta::Whole(..), _) => None,
-            (Delta::Records(records), None) => Some(Cow::Borrowed(records)),
-            (Delta::Records(records), Some(cursor)) => {
-                tables.records_behind_cursor(&self.hasher, records, cursor).map(Cow::Owned)
+            (Delta::Records(records), None) if !records::has_rename_of_hidden_key(records) => {
+                Some(Cow::Borrowed(records))
+            }
+            (Delta::Records(records), _) => {
+                let share = tables.uncompressed_bytes() / COPIED_VALUE_SHARE_DIVISOR;
+                let bytes_max = COPIED_VALUE_BYTES_MAX.get().max(share);
+                tables.records_for_backup(&self.hasher, records, cursor, bytes_max).map(Cow::Owned)
             }
         };
         match passed {
