@@ -62,7 +62,8 @@ paths! {
         GatheredSources, ProbedSources, GatheringNeedsCoordinator,
         SetOperation, SetEditedInPlace, Sort, SortInSourceSlot, Bitop, BitopInPlace,
         ReadInPages, CopyInPages, StoreInPages, StoreOfDifference, LargeSelection,
-        WholeValuesForOlderMember, PatchedElement, RemovedMemberRange;
+        WholeValuesForOlderMember, PatchedElement, RemovedMemberRange,
+        HiddenKey, UnusedHiddenKey;
 }
 
 impl Path {

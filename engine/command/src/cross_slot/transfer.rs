@@ -34,7 +34,8 @@ pub(crate) fn execute(body: &[u8], keyspace: &mut Keyspace<'_>, reply: &mut Repl
             parts.map(|it| reply.bulk(&ShardMessage::Transfer(Transfer::Parts(it)).encode()))
         }
         Some(ShardMessage::Transfer(Transfer::Write { key, records, .. })) => {
-            keyspace.restore_part(keyspace.key(&key), &records).ok().map(|()| reply.ok())
+            let restored = keyspace.restore_part(keyspace.key(&key), &records);
+            restored.ok().map(|()| reply.count(keyspace.recorded_bytes()))
         }
         _ => None,
     };

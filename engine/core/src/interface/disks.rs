@@ -18,6 +18,8 @@ pub(crate) struct MemberDisk {
     pub(crate) is_old: bool,
     /// Its release cannot finish a staged transaction.
     pub(crate) lacks_parallel_commit: bool,
+    /// Its release would leak the hidden keys of large values, and omit those values from a backup.
+    pub(crate) lacks_hidden_keys: bool,
     /// Why its disk makes no new writes durable.
     pub(crate) fault: Option<DiskFault>,
     /// Its disk has a fault, or is late and may soon have one.
@@ -36,6 +38,8 @@ pub(crate) struct MemberDisks {
     has_durable_voter: bool,
     /// A member that cannot finish a staged transaction runs, or may return with its replicas.
     pub(crate) forbid_parallel_commit: bool,
+    /// Likewise for a member that knows no hidden keys of large values.
+    pub(crate) forbid_hidden_keys: bool,
     /// The disk of some other member has a fault.
     pub(crate) has_fault: bool,
     /// The disk of some other member has a fault, or is late.
@@ -50,7 +54,15 @@ impl MemberDisks {
         let has_trouble = disks.iter().any(|disk| disk.has_trouble);
         let forbid_parallel_commit =
             disks.iter().any(|it| it.is_expected && it.lacks_parallel_commit);
-        Self { disks, has_durable_voter, forbid_parallel_commit, has_fault, has_trouble }
+        let forbid_hidden_keys = disks.iter().any(|it| it.is_expected && it.lacks_hidden_keys);
+        Self {
+            disks,
+            has_durable_voter,
+            forbid_parallel_commit,
+            forbid_hidden_keys,
+            has_fault,
+            has_trouble,
+        }
     }
 
     /// Whether migrations and the majorities of slots depend on the disks.

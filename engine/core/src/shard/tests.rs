@@ -9,6 +9,7 @@ mod cluster;
 mod damage;
 mod failover;
 mod functions;
+mod hidden_keys;
 mod keyspace;
 mod large_changes;
 mod large_values;

@@ -3,6 +3,7 @@
 
 use piccolo_command::function::stored::changes_libraries;
 use piccolo_schema::database::Database;
+use piccolo_schema::features::RELEASE_0_6;
 use piccolo_store::records::Record;
 use piccolo_store::{Entry, KeyHasher, Tables, records};
 use piccolo_wal::wal_buffer::WalBuffer;
@@ -10,6 +11,8 @@ use piccolo_wal::wal_buffer::WalBuffer;
 pub(crate) const INTENT_PREFIX: &[u8] = b"intent:";
 pub(crate) const DECISION_PREFIX: &[u8] = b"decision:";
 pub(crate) const STAGED_PREFIX: &[u8] = b"staged:";
+/// The hidden key of a large value, which is written only if all members have `RELEASE_0_6`.
+pub(crate) const VALUE_PREFIX: &[u8] = b"value:";
 
 pub(crate) fn is_transaction_key(key: &[u8]) -> bool {
     [INTENT_PREFIX, DECISION_PREFIX, STAGED_PREFIX].iter().any(|prefix| key.starts_with(prefix))
@@ -48,12 +51,14 @@ pub(crate) fn features_of_intent(intent: &[u8]) -> u64 {
     intent.get(size_of::<u16>()..).map_or(0, records::required_features)
 }
 
-/// Those of the intent that it stores, if any.
+/// Those of the intent or the hidden key that it stores, if any.
 fn features_of_system_record(record: &Record<'_>) -> u64 {
     match record {
         Record::Put(entry) if entry.key.starts_with(INTENT_PREFIX) => {
             features_of_intent(entry.value)
         }
+        Record::Delete(_) => 0,
+        _ if record.key().is_some_and(|key| key.starts_with(VALUE_PREFIX)) => RELEASE_0_6,
         _ => 0,
     }
 }

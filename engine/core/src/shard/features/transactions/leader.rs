@@ -7,6 +7,7 @@
 //! | [`blocked_clients`] | serves blocked clients between the members of a batch |
 //! | [`delayed_answers`] | answers that wait for the end of read permits, or for blocked clients |
 //! | [`execution`] | locks keys, and runs commands without changing the slot |
+//! | [`hidden_keys`] | large values, which are replicated in pages before the commit |
 //! | [`key_counts`] | what intents add to the key counts of INFO |
 //! | [`locks`], [`pending_writes`] | an attempt's locks and uncommitted writes in a slot |
 //! | [`lost_outcomes`] | in a cache, deletes the keys of an intent whose outcome is lost |
@@ -20,6 +21,7 @@ mod admission;
 mod blocked_clients;
 mod delayed_answers;
 pub(super) mod execution;
+pub(super) mod hidden_keys;
 pub(crate) mod key_counts;
 pub(crate) mod locks;
 mod lost_outcomes;
@@ -164,6 +166,7 @@ impl Participant<'_> {
         (answer, durability): (StepAnswer, Durability),
         voting: Option<AttemptId>,
     ) {
+        hidden_keys::remove_unused(self.replicas, self.env, self.slot_index);
         self.local_slot().free_idle_transition();
         if self.local_slot().transition_state.is_none() {
             // Spares the next tick a cache miss.
@@ -424,8 +427,8 @@ pub(crate) enum Unresolved {
 }
 
 impl Participants {
-    /// Releases the locks whose coordinator seems to be gone, and returns the intents and decisions
-    /// that have waited long enough for theirs.
+    /// Releases the locks whose coordinator seems to be gone, and deletes unused hidden keys.
+    /// Returns the intents and decisions that have waited long enough for their coordinator.
     pub(crate) fn tick(&mut self, replicas: &mut Replicas, env: &mut ShardEnv) -> Vec<Unresolved> {
         let (now, mut unresolved, mut locked_count) = (env.context.now.moment, Vec::new(), 0);
         self.record_bytes = 0;
@@ -487,6 +490,7 @@ impl Participants {
                     replicas.observers.publications.may_lack_messages = true;
                 }
             }
+            hidden_keys::remove_unused(replicas, env, slot_index);
             replicas.local_slots[slot_index].free_idle_transition();
         }
         env.context.own_shared_counters().transactions.locked_slots.set(locked_count);

@@ -3,6 +3,7 @@
 mod commit;
 pub(crate) mod guesses;
 mod members;
+mod pages;
 mod parallel_commit;
 pub(super) mod pass;
 mod renewal;

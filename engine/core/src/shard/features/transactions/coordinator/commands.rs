@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use piccolo_command::blocking::{Blocking, encode_with_keys};
 use piccolo_command::combine::gathering;
-use piccolo_command::combine::packed::TransferSize;
 use piccolo_command::cross_slot::{self, Copies, MultiSet};
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::script::repetition::Certainty;
@@ -43,6 +42,7 @@ use crate::shard::features::pubsub::counting::count_subscribers;
 use crate::shard::features::transactions::command_plan::{
     CallPlan, PagedPlan, TaskPlan, plan_call,
 };
+use crate::shard::features::transactions::leader::hidden_keys::EXCESS_VALUE_BYTES_MAX;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult, into_reply};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
@@ -68,9 +68,6 @@ const REPEATED_TIME_PER_CALL: Duration = Duration::from_micros(50);
 
 /// After this many calls, it is worth finding out which replies a script ignores.
 const CALLS_BEFORE_DEFERRING: Threshold = Threshold { normal: 16, low: 1 };
-
-/// As in Redis, RENAME needs no free memory. But a larger value could overfill another node.
-const RENAMED_WHEN_FULL_BYTES_MAX: usize = 4 * TransferSize::MAX.bytes;
 
 /// The most keys whose existence one step checks. It fits in a frame, however long they are.
 const PROBED_KEYS_MAX: usize = 256;
@@ -349,7 +346,8 @@ impl Call<'_> {
             writes.push(self.to_slot_of(to, &Internal::MoveValue { key: to, dump, event }));
         } else {
             let mut values = self.values();
-            values.needs_memory = source.part.bytes > RENAMED_WHEN_FULL_BYTES_MAX;
+            // As in Redis, RENAME needs no free memory, unless it could overfill another node.
+            values.needs_memory = source.part.bytes > EXCESS_VALUE_BYTES_MAX;
             values.copy(&source, to).await?;
             values.notify(to, &[NEW_KEY, (b'g', "rename_to")]).await?;
         }

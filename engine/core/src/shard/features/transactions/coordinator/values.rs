@@ -1,5 +1,7 @@
 //! Transfers values between their slots and the coordinator, under the locks of an attempt.
 
+mod differences;
+mod new_value;
 mod part;
 mod reads;
 mod writes;
@@ -123,6 +125,11 @@ impl<'a> Values<'a> {
         }
         self.held_bytes += bytes;
         Ok(())
+    }
+
+    /// The same access, for reads in the destination's database. What they hold is not added here.
+    fn at_destination(&mut self) -> Values<'_> {
+        Values { attempt: self.attempt, database: self.destination_database, ..*self }
     }
 
     fn slot_of(&self, key: &[u8]) -> Slot {

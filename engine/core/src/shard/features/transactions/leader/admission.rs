@@ -79,7 +79,10 @@ impl SlotLocks for Locks {
     }
 
     fn is_empty(&self) -> bool {
-        self.holders.is_empty() && self.decisions.is_empty() && self.empty_intents.is_empty()
+        self.holders.is_empty()
+            && self.decisions.is_empty()
+            && self.empty_intents.is_empty()
+            && self.hidden_keys.is_empty()
     }
 }
 

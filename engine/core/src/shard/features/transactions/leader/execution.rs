@@ -38,7 +38,7 @@ const STEP_WRITES_ERROR: &[u8] = b"-LIMIT a transaction across slots may write a
 /// The most bytes of all attempts' records in one shard, after a call of a script. A lower memory
 /// limit lowers it, and `script-memory-max` can raise it. For other commands, a higher memory limit
 /// raises it.
-const SHARD_RECORD_BYTES_MAX: usize = 512 << 20;
+pub(super) const SHARD_RECORD_BYTES_MAX: usize = 512 << 20;
 const SHARD_FULL_FOR_SCRIPT_ERROR: &[u8] = b"-LIMIT scripts across slots have too many \
     uncommitted writes in this shard. Nothing was changed; retry, or raise script-memory-max.\r\n";
 const SHARD_FULL_ERROR: &[u8] = b"-LIMIT the uncommitted writes of transactions across slots \

@@ -11,6 +11,7 @@ use piccolo_store::keyspace::{KeyEvent, Lookups};
 use piccolo_store::records::{self, Record};
 
 use super::blocked_clients::WokenClients;
+use super::hidden_keys::HiddenKey;
 use super::pending_writes::PendingWrites;
 use super::replace::Savepoint;
 use crate::shard::features::leader::Replicas;
@@ -28,6 +29,8 @@ pub(crate) struct Locks {
     /// The decisions that the slot stores. They lock nothing.
     pub(crate) decisions: Vec<Decision>,
     pub(super) empty_intents: Vec<EmptyIntent>,
+    /// Every hidden key that the slot may store, oldest first.
+    pub(super) hidden_keys: Vec<HiddenKey>,
 }
 
 /// One attempt's locks and writes in a slot.

@@ -29,7 +29,7 @@ use crate::shard::protocol::step::StepAnswer::{self, Done, Lost, Running, Skippe
 /// A decision slot stages no more bytes: logging them twice would cost more than an fsync.
 const STAGED_BYTES_MAX: usize = 1 << 20;
 
-type Vote = (StepAnswer, Durability);
+pub(super) type Vote = (StepAnswer, Durability);
 
 /// Whether every node that may come to lead a slot can finish a staged transaction. In a cache,
 /// a missing intent may have been lost with its slot, and so does not prove an abort.
@@ -53,14 +53,15 @@ pub(crate) fn is_only_being_read(replicas: &Replicas, context: &Context, slot: S
 }
 
 impl Participant<'_> {
-    /// A disk fault refuses only `Stage`. After that step, the client may have its reply.
+    /// A disk fault refuses no step after `Stage`, since the client may have its reply by then.
     pub(crate) fn execute_commit_step(
         &mut self,
         head: &SlotRequestHeader,
         (id, step): (AttemptId, CommitStep),
         requester: Requester,
     ) {
-        let voting = matches!(step, CommitStep::Stage { .. }).then_some(id);
+        let voting =
+            matches!(step, CommitStep::Stage { .. } | CommitStep::WritePage(_)).then_some(id);
         let vote = match step {
             CommitStep::Stage { step_count, decision_slot, other_slots } => {
                 self.serve_woken_clients(id);
@@ -69,6 +70,10 @@ impl Participant<'_> {
                 }
                 self.stage((id, step_count), decision_slot, &other_slots)
             }
+            CommitStep::WritePage(page) => match self.write_page(id, &page) {
+                Ok(vote) => vote,
+                Err(error) => return self.env.reply(requester, &error_reply(error)),
+            },
             CommitStep::Check => self.check(id),
             CommitStep::Decide => self.decide(id),
             CommitStep::Cancel => self.cancel(id),

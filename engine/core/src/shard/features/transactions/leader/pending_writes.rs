@@ -19,7 +19,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::records::Record;
+use piccolo_store::records::{Record, Rename};
 use piccolo_store::{KeyHasher, LONG_VALUE_BYTES_MIN, Tables, records};
 
 use crate::shard::protocol::spans_in;
@@ -51,6 +51,8 @@ pub(crate) struct PendingWrites {
     repeated_bytes: usize,
     /// The records may be truncated, so each keeps its offset.
     pub(super) has_savepoints: bool,
+    /// The [hidden keys](super::hidden_keys) that the records rename, or are going to.
+    pub(super) hidden_keys: Vec<Vec<u8>>,
 }
 
 /// Where the records are that a step depends on. Each part is updated only when it is needed.
@@ -59,7 +61,7 @@ struct Index {
     ranges_by_key: BTreeMap<Vec<u8>, Vec<Range<usize>>>,
     /// The length of the records that `ranges_by_key` covers.
     indexed_bytes: usize,
-    /// A record renames or clears, and so concerns more than one key.
+    /// A record renames a client's key or clears, and so concerns more than one key.
     has_record_of_several_keys: bool,
     patches_by_key: BTreeMap<Vec<u8>, Patches>,
 }
@@ -103,10 +105,17 @@ impl PendingWrites {
         }
     }
 
-    /// Drops the records of a key that is deleted next, so that the commit does not build a large
-    /// value once for each time that it was replaced.
+    /// Adds the record that gives a key the value of a hidden key.
+    pub(super) fn append_rename_of_hidden_key(&mut self, rename: Rename<'_>) {
+        self.drop_copies();
+        Record::Rename(rename).write_in(Database::SYSTEM, &mut self.records);
+    }
+
+    /// Drops the records of a key that is deleted next, so that a large value is not kept once for
+    /// each time that it was replaced.
     fn drop_superseded(&mut self, database: Database, key: &[u8]) {
-        if self.records.len() < SUPERSEDED_BYTES_MIN || self.has_savepoints {
+        let is_small = self.records.len() < SUPERSEDED_BYTES_MIN && self.hidden_keys.is_empty();
+        if is_small || self.has_savepoints {
             return;
         }
         let index = self.index.get_or_insert_default().update(&self.records);
@@ -115,15 +124,19 @@ impl PendingWrites {
         // Only those since the last deletion, or a key that is often deleted costs quadratic time.
         let is_superseded = |range: &&Range<usize>| {
             matches!(records::take_next(&mut &self.records[range.start..]),
-                Ok(Some((of, record))) if of == database && !matches!(record, Record::Delete(_)))
+                Ok(Some((of, record))) if !matches!(record, Record::Delete(_))
+                    && rename_of_hidden_key(of, record).map_or(of, |it| it.database) == database)
         };
         let ranges =
             &ranges[ranges.len() - ranges.iter().rev().take_while(is_superseded).count()..];
+        // A deletion always precedes the rename of a hidden key.
+        let hidden_key = ranges.first().and_then(|it| hidden_key_in(&self.records[it.clone()]));
         if index.has_record_of_several_keys
-            || ranges.iter().map(Range::len).sum::<usize>() < bytes_min
+            || hidden_key.is_none() && ranges.iter().map(Range::len).sum::<usize>() < bytes_min
         {
             return;
         }
+        self.hidden_keys.retain(|it| Some(&it[..]) != hidden_key);
         let (mut kept, mut start) = (Vec::new(), 0);
         for range in ranges {
             kept.extend_from_slice(&self.records[start..range.start]);
@@ -283,6 +296,10 @@ impl PendingWrites {
                 && let index = index.get_or_insert_default().update(records)
                 && let Some(ranges) = index.ranges_by_key.get(*key)
             {
+                for hidden_key in ranges.iter().filter_map(|it| hidden_key_in(&records[it.clone()]))
+                {
+                    copies.add(hidden_key, from.tables, hasher);
+                }
                 from.apply(&concatenate(records, ranges.iter().cloned()), copies)?;
             }
         }
@@ -313,8 +330,12 @@ impl Originals<'_> {
 impl Index {
     /// Indexes new records by key.
     fn update(&mut self, records: &[u8]) -> &mut Self {
-        for (_, record, range) in records_from(records, self.indexed_bytes) {
-            match record.key().filter(|_| !matches!(record, Record::Rename(_))) {
+        for (database, record, range) in records_from(records, self.indexed_bytes) {
+            let key = match record {
+                Record::Rename(_) => rename_of_hidden_key(database, record).map(|it| it.target),
+                _ => record.key(),
+            };
+            match key {
                 Some(key) => self.ranges_by_key.entry(key.to_vec()).or_default().push(range),
                 None => self.has_record_of_several_keys = true,
             }
@@ -335,6 +356,18 @@ fn records_from(
         let (database, record) = records::take_next(&mut rest).ok()??;
         Some((database, record, start..records.len() - rest.len()))
     })
+}
+
+/// Such a record concerns only its target, since no other record names the hidden key.
+fn rename_of_hidden_key(database: Database, record: Record<'_>) -> Option<Rename<'_>> {
+    let (Database::SYSTEM, Record::Rename(rename)) = (database, record) else { return None };
+    Some(rename)
+}
+
+/// The hidden key that an encoded record renames.
+fn hidden_key_in(mut record: &[u8]) -> Option<&[u8]> {
+    let (database, record) = records::take_next(&mut record).ok()??;
+    rename_of_hidden_key(database, record).map(|it| it.key)
 }
 
 fn concatenate(records: &[u8], ranges: impl IntoIterator<Item = Range<usize>>) -> Vec<u8> {

@@ -7,6 +7,7 @@
 //! | the same, and a big-endian `u32` from 1 | the next chunk, if an intent exceeds a value |
 //! | `staged:` and the attempt's id | the other slots of a parallel commit |
 //! | `decision:` and the attempt's id | the prepared slots |
+//! | `value:`, the attempt's id and 6 bytes | a [large value](super::hidden_keys) |
 //! | `era:` and the attempt's id | in a cache, the decision slot's era as of `Prepare` |
 //!
 //! A slot number has two bytes, and is little-endian.
@@ -22,6 +23,7 @@ use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{Entry, Tables, records};
 use smallvec::SmallVec;
 
+use super::hidden_keys::HiddenKey;
 use super::locks::{Decision, EmptyIntent, LockHolder, Locks};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -132,6 +134,7 @@ pub(crate) fn load_locks(tables: &Tables, context: &Context) -> Option<Box<dyn S
         if is_transaction_key(key) {
             entries.insert(key.to_vec(), value.to_vec());
         }
+        locks.hidden_keys.extend(HiddenKey::of_stored(key));
     });
     for (key, value) in entries {
         load_entry(&mut locks, &key, &value, context);
@@ -191,6 +194,7 @@ pub(crate) fn has_transactions_unsupported_by(
         || locks.holders.iter().any(|it| it.is_staged() || it.intent_version.is_some());
     !locks.is_empty() && env.peers.on_old_release.contains(&node)
         || has_parallel_commit && env.peers.lacks(node, PARALLEL_COMMIT)
+        || !locks.hidden_keys.is_empty() && env.peers.lacks(node, RELEASE_0_6)
         || env.peers.lacks(node, RELEASE_0_5 | RELEASE_0_6)
             && locks
                 .holders

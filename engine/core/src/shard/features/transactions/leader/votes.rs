@@ -22,6 +22,8 @@ use crate::shard::protocol::step::{AttemptId, StepAnswer};
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an fsync is postponed for the next batch.
 const POSTPONEMENT_MAX: Duration = Duration::from_millis(25);
+/// How long an answer waits for the voters beyond a majority.
+const ALL_VOTERS_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// What must be true of the slot's last change before an answer is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,6 +38,8 @@ pub(crate) enum Durability {
     SyncedUpTo(Version),
     /// As `Synced`, but the fsyncs are requested with those of the next `Stage`.
     SyncedLater,
+    /// As `Synced`, and the other reachable voters have it too, or have had time for it.
+    SyncedAndReplicated,
 }
 
 /// An answer to a step of two-phase commit, held until the slot's last change is durable.
@@ -49,6 +53,8 @@ struct PendingVote {
     /// The commit must be by a durable majority.
     needs_durable_commit: bool,
     sync: FsyncState,
+    /// A change for which all reachable voters are awaited, and until when.
+    awaited_from_all: Option<(Version, Moment)>,
     /// The request's deadline. If the answer still waits then, the outcome is sent as unknown.
     deadline: Moment,
     /// `None` between a `Running` and the next `AwaitVote`.
@@ -125,6 +131,8 @@ impl Participant<'_> {
         let needs_durable_commit =
             must_sync && policy != Some(SyncPolicy::Never) && !group.is_alone();
         let is_postponed = durability == Durability::SyncedLater;
+        let awaited_from_all = (durability == Durability::SyncedAndReplicated)
+            .then(|| (version, env.context.now.moment + ALL_VOTERS_WAIT_MAX));
         if needs_durable_commit && version == group.last() && !is_postponed {
             replicas.with_group_then_run_effects(env, *slot_index, |group, _, out| {
                 group.request_fsyncs(out);
@@ -138,6 +146,7 @@ impl Participant<'_> {
             version,
             needs_durable_commit,
             sync,
+            awaited_from_all,
             deadline,
             requester,
             answer,
@@ -228,6 +237,10 @@ fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVo
     let commit = if vote.needs_durable_commit { Group::durable_commit } else { Group::committed };
     let is_committed = group.is_some_and(|it| it.is_alone() || commit(it) >= version);
     let is_leader = group.is_some_and(Group::is_leader);
+    let awaits_voter = group.zip(vote.awaited_from_all).is_some_and(|(group, (version, until))| {
+        let keeps_up = |node| group.is_synced(node) && env.peers.is_reachable(node);
+        now < until && group.voters_lacking(version).any(keeps_up)
+    });
     if let Some(wal) = replicas.feed.disk.as_mut().map(|disk| &mut disk.wal) {
         match vote.sync {
             FsyncState::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),
@@ -242,7 +255,7 @@ fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVo
     if is_committed || has_resigned {
         vote.version = Version::ZERO;
     }
-    if vote.version == Version::ZERO && is_durable {
+    if vote.version == Version::ZERO && is_durable && !awaits_voter {
         env.reply(requester, answer);
     } else if vote.version != Version::ZERO && !is_leader || deadline <= now {
         env.answer(requester, Answer::Unknown);

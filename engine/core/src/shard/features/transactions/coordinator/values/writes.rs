@@ -1,17 +1,18 @@
 //! Stores a value: in one message if it is small, and otherwise in pages. Either way, a destination
-//! that has most of the value records only the difference.
+//! that differs little from the value records only the difference.
 
 use piccolo_command::Command;
 use piccolo_command::combine::gathering::{pack_result, result_event};
 use piccolo_command::combine::packed::TransferSize;
+use piccolo_resp::value;
 use piccolo_schema::ids::Version;
 use piccolo_schema::shard_message::{Selection, Transfer, ValueRead};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::Entry;
-use piccolo_store::collection::{CollectionType, Kind, OwnedCollection};
-use piccolo_store::keyspace::Difference;
+use piccolo_store::collection::{CollectionType, OwnedCollection};
 use piccolo_store::records::{Patch, Record};
 
+use super::new_value::{NewValue, can_use_hidden_keys};
 use super::part::{encode, encode_operations};
 use super::{Lookup, MESSAGE_BYTES, PAGE_BYTES, Pages, Value, Values};
 use crate::shard::features::keyspace::gather::{can_page, too_large};
@@ -26,9 +27,8 @@ const WHOLE_RESULT_SIZE_MAX: Threshold<TransferSize> = Threshold {
     normal: TransferSize { elements: 32 << 10, bytes: MESSAGE_BYTES.normal },
     low: TransferSize { elements: 6, bytes: MESSAGE_BYTES.normal },
 };
-/// A longer string is written in pages.
-const WHOLE_STRING_BYTES_MAX: Threshold =
-    Threshold { normal: TransferSize::MAX.bytes, low: MESSAGE_BYTES.low };
+/// The commit applies a string's patches in one turn, so a hidden key is preferred to more.
+const PATCHES_BYTES_MAX: Threshold = Threshold { normal: MESSAGE_BYTES.normal, low: 128 };
 
 /// The class and the name of a keyspace event.
 type Event = (u8, &'static str);
@@ -37,6 +37,13 @@ pub(crate) const NEW_KEY: Event = (b'n', "new");
 pub(crate) const STRING_SET: Event = (b'$', "set");
 
 type Written = Result<(), AttemptError>;
+
+/// Where the bytes of a string are.
+#[derive(Clone, Copy)]
+enum StringSource<'a> {
+    Result(&'a [u8]),
+    Key(&'a [u8]),
+}
 
 impl Values<'_> {
     /// Stores the result of `command` under `key`, and reports its events.
@@ -51,22 +58,33 @@ impl Values<'_> {
             return self.send(key, &Internal::PutResult { key, parcel }).await;
         }
         let old = self.open_destination(key).await?;
-        self.replace_collection(&old, result, None).await?;
+        let kind = result.read().collection_type();
+        if let Some(pages) = self.compare_with_result(&old, result).await? {
+            self.apply_difference(key, kind, pages, None).await?;
+        } else {
+            Path::StoreInPages.count();
+            let mut value = NewValue::begin(self, key, result.read().bytes()).await?;
+            let mut next = Some(0);
+            while let Some(cursor) = next {
+                let operations;
+                (operations, next) = result.read().dump_page(cursor, PAGE_BYTES.get());
+                value.write(self, encode_operations(kind, &operations, None)).await?;
+            }
+            value.end(self).await?;
+        }
         self.notify_stored(&old, result_event(command)).await
     }
 
     /// Stores the result of BITOP under `key`, and reports its events.
     pub(crate) async fn store_string(&mut self, key: &[u8], string: &[u8]) -> Written {
         let entry = Entry::new(b"", string, Version::ZERO);
-        let bytes_max =
-            if can_page() { WHOLE_STRING_BYTES_MAX.get() } else { TransferSize::MAX.bytes };
+        let bytes_max = if can_page() { MESSAGE_BYTES.get() } else { TransferSize::MAX.bytes };
         if string.len() <= bytes_max {
             let dump = &if string.is_empty() { Vec::new() } else { encode(&Record::Put(entry)) };
             return self.send(key, &Internal::PutValue { key, dump, event: b"set" }).await;
         }
         let old = self.open_destination(key).await?;
-        self.make_patchable(&old, entry, string.len()).await?;
-        self.patch(key, 0, string, None).await?;
+        self.replace_string(&old, entry, string.len(), StringSource::Result(string)).await?;
         self.notify_stored(&old, STRING_SET).await
     }
 
@@ -77,30 +95,20 @@ impl Values<'_> {
             .count_if(source.collection_type().is_some_and(|it| it.kind().is_none()));
         let old = self.open_destination(key).await?;
         if let Some(entry) = source.string() {
-            self.make_patchable(&old, entry, source.part.len).await?;
-            for offset in (0..source.part.len).step_by(MESSAGE_BYTES.get()) {
-                let read = ValueRead::new(
-                    &source.key,
-                    Selection::Page(offset as u64),
-                    MESSAGE_BYTES.get(),
-                );
-                let page = self.read_one(read).await?;
-                self.patch(key, offset, page.bytes(), entry.expires).await?;
-            }
-            return Ok(());
+            let bytes = StringSource::Key(&source.key);
+            return self.replace_string(&old, entry, source.part.len, bytes).await;
         }
-        let mut pages = Pages::of(source);
         if let Some(new) = source.collection()
-            && self.is_worth_comparing(&old, new.kind, source.part.bytes)
+            && let Some(pages) = self.compare_with_source(&old, source).await?
         {
-            let copy = self.load(pages).await?;
-            return self.replace_collection(&old, &copy, new.expires).await;
+            return self.apply_difference(key, new.kind, pages, new.expires).await;
         }
-        self.write(key, encode(&Record::Delete(b""))).await?;
+        let mut value = NewValue::begin(self, key, source.part.bytes).await?;
+        let mut pages = Pages::of(source);
         while let Some(page) = self.next_page(&mut pages).await? {
-            self.write(key, page.part.record).await?;
+            value.write(self, page.part.record).await?;
         }
-        Ok(())
+        value.end(self).await
     }
 
     /// Overwrites a part of an existing string, and sets its expiry.
@@ -114,8 +122,7 @@ impl Values<'_> {
         loop {
             let bytes;
             (bytes, rest) = rest.split_at(rest.len().min(MESSAGE_BYTES.get()));
-            let patch = Patch { key: b"", offset, bytes, expires, version: Version::ZERO };
-            self.write(key, encode(&Record::Patch(patch))).await?;
+            self.write(key, encode_patch(offset, bytes, expires)).await?;
             if rest.is_empty() {
                 return Ok(());
             }
@@ -131,7 +138,7 @@ impl Values<'_> {
         operations: &[u8],
         expires: Option<UnixMillis>,
     ) -> Written {
-        self.write(key, encode_operations(kind, operations, expires)).await
+        self.write(key, encode_operations(kind, operations, expires)).await.map(drop)
     }
 
     /// Reports those of the destination's events whose classes are on.
@@ -153,85 +160,82 @@ impl Values<'_> {
         if !can_page() {
             return Err(too_large().into());
         }
-        let database = std::mem::replace(&mut self.database, self.destination_database);
-        let old = self.open_one(key, 0, Lookup::Uncounted).await;
-        self.database = database;
-        old
+        self.at_destination().open_one(key, 0, Lookup::Uncounted).await
     }
 
-    /// Empties the destination, unless patches can turn it into `new` with `len` bytes.
-    async fn make_patchable(&mut self, old: &Value, new: Entry<'_>, len: usize) -> Written {
-        if old.string().is_some_and(|it| it.meta == new.meta) && old.part.len <= len {
-            return Ok(());
-        }
-        let records = [Record::Delete(b""), Record::Put(Entry { value: b"", ..new })];
-        self.write(&old.key, records.iter().flat_map(encode).collect()).await
-    }
-
-    fn is_worth_comparing(&self, old: &Value, kind: CollectionType, bytes: usize) -> bool {
-        matches!(kind.layout(), Kind::List | Kind::Set | Kind::SortedSet)
-            && old.collection_type() == Some(kind)
-            && Difference::is_worthwhile(old.part.bytes, bytes)
-            // The copies may be packed less tightly.
-            && self.can_hold(2 * (old.part.bytes + bytes))
-    }
-
-    async fn replace_collection(
+    /// Gives the destination a string of `len` bytes, with the metadata and the expiry of `new`.
+    async fn replace_string(
         &mut self,
         old: &Value,
-        new: &OwnedCollection,
+        new: Entry<'_>,
+        len: usize,
+        source: StringSource<'_>,
+    ) -> Written {
+        let all_offsets = (0..len).step_by(MESSAGE_BYTES.get());
+        let bytes_max = if can_use_hidden_keys() { PATCHES_BYTES_MAX.get() } else { usize::MAX };
+        let growth = len.checked_sub(old.part.len).filter(|it| *it <= bytes_max);
+        if old.string().is_some_and(|it| it.meta == new.meta) && growth.is_some() {
+            let (mut offsets, mut buffered_bytes) = (all_offsets.clone(), 0);
+            while buffered_bytes <= bytes_max
+                && let Some(offset) = offsets.next()
+            {
+                let patch = self.patch_from(source, offset, new.expires).await?;
+                buffered_bytes += self.write(&old.key, patch).await?;
+            }
+            if offsets.next().is_none() {
+                return Ok(());
+            }
+        }
+        let mut value = NewValue::begin(self, &old.key, len).await?;
+        // With its last byte first, the string is allocated only once.
+        let empty = encode(&Record::Put(Entry { value: b"", ..new }));
+        value.write(self, [empty, encode_patch(len - 1, &[0], new.expires)].concat()).await?;
+        for offset in all_offsets {
+            let patch = self.patch_from(source, offset, new.expires).await?;
+            value.write(self, patch).await?;
+        }
+        value.end(self).await
+    }
+
+    /// The record with the page of a string at `offset`.
+    async fn patch_from(
+        &mut self,
+        source: StringSource<'_>,
+        offset: usize,
+        expires: Option<UnixMillis>,
+    ) -> Result<Vec<u8>, AttemptError> {
+        let page_bytes = MESSAGE_BYTES.get();
+        Ok(match source {
+            StringSource::Result(all) => {
+                encode_patch(offset, &all[offset..all.len().min(offset + page_bytes)], expires)
+            }
+            StringSource::Key(key) => {
+                let read = ValueRead::new(key, Selection::Page(offset as u64), page_bytes);
+                encode_patch(offset, self.read_one(read).await?.bytes(), expires)
+            }
+        })
+    }
+
+    async fn apply_difference(
+        &mut self,
+        key: &[u8],
+        kind: CollectionType,
+        pages: Vec<Vec<u8>>,
         expires: Option<UnixMillis>,
     ) -> Written {
-        let (key, kind) = (&old.key[..], new.read().collection_type());
-        if let Some(pages) = self.find_short_difference(old, new).await? {
-            Path::StoreOfDifference.count();
-            for operations in pages {
-                self.alter(key, kind, &operations, expires).await?;
-            }
-            return Ok(());
-        }
-        self.write(key, encode(&Record::Delete(b""))).await?;
-        Path::StoreInPages.count();
-        let mut next = Some(0);
-        while let Some(cursor) = next {
-            let operations;
-            (operations, next) = new.read().dump_page(cursor, PAGE_BYTES.get());
+        Path::StoreOfDifference.count();
+        for operations in pages {
             self.alter(key, kind, &operations, expires).await?;
         }
         Ok(())
     }
 
-    /// At least one page of operations that turn `old` into `new`, unless they would be many.
-    async fn find_short_difference(
+    /// Returns how many bytes the slot has buffered for the records; 0 from release 0.5.0.
+    pub(super) async fn write(
         &mut self,
-        old: &Value,
-        new: &OwnedCollection,
-    ) -> Result<Option<Vec<Vec<u8>>>, AttemptError> {
-        if !self.is_worth_comparing(old, new.read().collection_type(), new.read().bytes()) {
-            return Ok(None);
-        }
-        let database = std::mem::replace(&mut self.database, self.destination_database);
-        let old = self.load(Pages::of(old)).await;
-        self.database = database;
-        let (old, mut difference, mut pages) = (old?, Difference::default(), Vec::new());
-        loop {
-            let mut page = Vec::new();
-            let has_more =
-                difference.write_page((old.read(), new.read()), PAGE_BYTES.get(), &mut page);
-            if !difference.is_short(new.read()) {
-                return Ok(None);
-            }
-            if !page.is_empty() || !has_more {
-                pages.push(page);
-            }
-            if !has_more {
-                return Ok(Some(pages));
-            }
-            self.spend(PAGE_BYTES.get()).await?;
-        }
-    }
-
-    async fn write(&mut self, key: &[u8], records: Vec<u8>) -> Written {
+        key: &[u8],
+        records: Vec<u8>,
+    ) -> Result<usize, AttemptError> {
         self.spend(records.len()).await?;
         let (database, needs_memory) = (self.destination_database, self.needs_memory);
         let transfer = Transfer::Write { key: key.to_vec(), records, needs_memory };
@@ -241,7 +245,10 @@ impl Values<'_> {
         self.needs_memory = false;
         let replies = self.attempt.run(vec![request], RunMode::Keep, self.format).await?;
         // Only a slot that has lost the earlier pages refuses a page.
-        if is_error(&replies[0]) { Err(AttemptError::Lost) } else { Ok(()) }
+        if is_error(&replies[0]) {
+            return Err(AttemptError::Lost);
+        }
+        Ok(value::integer(&replies[0]).map_or(0, |bytes| bytes as usize))
     }
 
     async fn send(&mut self, key: &[u8], request: &Internal<'_>) -> Written {
@@ -249,4 +256,8 @@ impl Values<'_> {
         let request = request.to(self.coordinator.locator.slot(database, key), database);
         self.attempt.write_all(vec![request], self.format).await
     }
+}
+
+fn encode_patch(offset: usize, bytes: &[u8], expires: Option<UnixMillis>) -> Vec<u8> {
+    encode(&Record::Patch(Patch { key: b"", offset, bytes, expires, version: Version::ZERO }))
 }
