@@ -16,7 +16,7 @@ use crate::reply::Value;
 use crate::shared_keys::is_refusal;
 use crate::world::World;
 use reference::Reference;
-use templates::{Family, LISTS, MODULE_TYPES, Names, SETS, STRINGS};
+use templates::{Family, HASHES, LISTS, MODULE_TYPES, Names, SETS, STRINGS};
 
 /// After so many operations, including reads, most values of a key set are equal or empty.
 const OPERATIONS_MAX: usize = 24;
@@ -111,7 +111,7 @@ impl World {
 
     fn add_key_set(&mut self) -> usize {
         let has_old_member = self.hosts.iter().any(|it| it.unknown_features & RELEASE_0_5 != 0);
-        let families = [&MODULE_TYPES, &SETS, &SETS, &LISTS, &STRINGS, &STRINGS];
+        let families = [&MODULE_TYPES, &SETS, &SETS, &LISTS, &HASHES, &STRINGS, &STRINGS];
         let family = self.pick(&families[usize::from(has_old_member)..]);
         let (operations, next_reads) = (Vec::new(), Vec::new());
         self.transactions.key_sets.push(KeySet {

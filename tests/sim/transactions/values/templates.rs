@@ -44,6 +44,8 @@ pub(super) const SETS: Family = Family {
         "RENAME @s0 @s1",
         "ZREMRANGEBYRANK @z0 1 3",
         "ZADD @z0 % % % % % %; ZREMRANGEBYSCORE @z1 4 12;",
+        "RENAMENX @z0 @z1",
+        "COPY @s0 @s1 REPLACE; SREM @s1 %; RENAME @s1 @s2; COPY @s0 @s2 REPLACE; SADD @s2 %;",
     ],
 };
 
@@ -61,6 +63,19 @@ pub(super) const LISTS: Family = Family {
         "XREAD STREAMS @x0 @x1 @x2 0 0 0",
         "RENAME @x0 @x1",
         "COPY @l0 @l1 REPLACE",
+        "RENAME @l0 @l1; LPUSH @l1 %; RENAME @l1 @l0; COPY @l0 @l1; RPOP @l1;",
+    ],
+};
+
+pub(super) const HASHES: Family = Family {
+    types: "h",
+    setup: "HSET @h1 % %; HSET @h2 0 % 1 % 2 % 3 % 4 % 5 % 6 % 7 % % % % %; \
+        HEXPIREAT @h2 9999999999 FIELDS 2 0 %",
+    operations: &[
+        "RENAME @h0 @h1",
+        "COPY @h0 @h1 REPLACE",
+        "COPY @h0 @h1 REPLACE; HSET @h1 % %; HEXPIREAT @h1 9999999999 FIELDS 1 %;",
+        "HEXPIRETIME @h0 FIELDS 8 0 1 2 3 4 5 6 7",
     ],
 };
 
@@ -156,6 +171,7 @@ impl Names<'_> {
             's' => format!("SMEMBERS {key}"),
             'z' => format!("ZRANGE {key} 0 -1 WITHSCORES"),
             'l' => format!("LRANGE {key} 0 -1"),
+            'h' => format!("HMGET {key} 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15"),
             'x' => format!("XRANGE {key} - +"),
             'p' => format!("PFCOUNT {key}"),
             'j' => format!("JSON.GET {key}"),
