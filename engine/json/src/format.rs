@@ -32,56 +32,53 @@ impl<'a> Format<'a> {
         bytes_max: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), LimitError> {
-        let start = out.len();
-        let mut output = Output { format: self, out, bytes_left: bytes_max };
-        output.push_formatted(compact).ok_or_else(|| {
-            out.truncate(start);
-            LimitError::TooLarge { bytes_max }
-        })
+        out.reserve(self.formatted_bytes(compact, bytes_max)?);
+        self.append(compact, out);
+        Ok(())
     }
-}
 
-/// Its methods return `None` at the limit.
-struct Output<'a> {
-    format: Format<'a>,
-    out: &'a mut Vec<u8>,
-    bytes_left: usize,
-}
+    /// The length of the formatted text, which is not built.
+    ///
+    /// # Errors
+    ///
+    /// That length exceeds `bytes_max`.
+    #[doc(hidden)]
+    pub fn formatted_bytes(self, compact: &[u8], bytes_max: usize) -> Result<usize, LimitError> {
+        let mut bytes = 0_usize;
+        self.for_each_part(compact, |part, count| bytes = bytes.saturating_add(part.len() * count));
+        if bytes > bytes_max { Err(LimitError::TooLarge { bytes_max }) } else { Ok(bytes) }
+    }
 
-impl Output<'_> {
-    fn push_formatted(&mut self, mut text: &[u8]) -> Option<()> {
+    /// As [`Self::write`], without a limit.
+    #[doc(hidden)]
+    pub fn append(self, compact: &[u8], out: &mut Vec<u8>) {
+        self.for_each_part(compact, |part, count| {
+            (0..if part.is_empty() { 0 } else { count }).for_each(|_| out.extend_from_slice(part));
+        });
+    }
+
+    /// Visits each part of the formatted text, with the number of its repetitions.
+    fn for_each_part(self, mut text: &[u8], mut visit: impl FnMut(&[u8], usize)) {
         let mut depth = 0_usize;
         while !text.is_empty() {
             let (token, rest) = text.split_at(token_bytes(text));
             if let b"]" | b"}" = token {
                 depth = depth.saturating_sub(1);
-                self.start_line(depth)?;
+                visit(self.newline, 1);
+                visit(self.indent, depth);
             }
-            self.push(token)?;
+            visit(token, 1);
+            depth += usize::from(matches!(token, b"[" | b"{"));
             match token {
-                b"[" | b"{" => {
-                    depth += 1;
-                    self.start_line(depth)?;
+                b"[" | b"{" | b"," => {
+                    visit(self.newline, 1);
+                    visit(self.indent, depth);
                 }
-                b"," => self.start_line(depth)?,
-                b":" => self.push(self.format.space)?,
+                b":" => visit(self.space, 1),
                 _ => {}
             }
             text = rest;
         }
-        Some(())
-    }
-
-    fn start_line(&mut self, depth: usize) -> Option<()> {
-        let Format { indent, newline, .. } = self.format;
-        self.push(newline)?;
-        (0..if indent.is_empty() { 0 } else { depth }).try_for_each(|_| self.push(indent))
-    }
-
-    fn push(&mut self, bytes: &[u8]) -> Option<()> {
-        self.bytes_left = self.bytes_left.checked_sub(bytes.len())?;
-        self.out.extend_from_slice(bytes);
-        Some(())
     }
 }
 
