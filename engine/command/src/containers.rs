@@ -264,7 +264,7 @@ pub(super) const MEMORY: &[Row] = commands! {
         "Return the memory usage of a key and its value",
         key_flags: &["RO"],
         keymiss: false,
-        note: "The entry's size in bytes, as counted in `used_memory`.";
+        note: "The entry's bytes, as counted in `used_memory`, without a document's index.";
 };
 
 /// The table rows of the subcommands of OBJECT.

@@ -277,6 +277,7 @@ impl Shard {
     pub fn set_script_time(&mut self, time: ScriptTime) {
         self.slots.scripts.timer.time_limit = time;
         self.env.context.settings.script_time_max = time.max;
+        self.env.context.update_command_settings();
     }
 
     /// Lets a [`BusyResponder`] answer this shard's clients. The node must have no peers.

@@ -3,6 +3,8 @@
 //! Work is counted, not timed, so a command has the same result on every machine. One unit is about
 //! the cost of visiting one value: 50 to 100 ns.
 
+use std::time::Duration;
+
 use crate::{Changes, Type, Value, lookup};
 
 /// The most values that one query may select.
@@ -16,24 +18,31 @@ pub(crate) const DECODED_BYTES_PER_UNIT: usize = 16;
 /// New pieces are copied several times, and scanned for their summaries.
 pub(crate) const WRITTEN_BYTES_PER_UNIT: usize = 16;
 /// Skipping any amount of text scans at most two pieces.
-pub(crate) const SKIPPED_BYTES_MAX: usize = 2048;
+const SKIPPED_BYTES_MAX: usize = 2048;
 /// The cost of planning one edit.
 const EDIT_UNITS: usize = 8;
 /// The units that even the smallest document gets.
 const BASE_UNITS: usize = 1 << 20;
 /// Enough for `$..[?@>1]` on the densest text, `[0,0,...]`, and for about 8 passes over most.
 const UNITS_PER_BYTE: usize = 2;
-/// About a second. A shard that stalls much longer loses its leases.
+/// One or two seconds. A shard that stalls much longer loses its leases.
 const UNITS_MAX: usize = 12 << 20;
+/// The time limit that [`UNITS_MAX`] stands for.
+const USUAL_TIME_MILLIS: usize = 2000;
+/// The most memory for intermediate results that add up, however long a command may take.
+const KEPT_BYTES_MAX: usize = 512 << 20;
 
-/// The work that one command may do: an allowance that grows with its input, up to a fixed maximum.
+/// The work that one command may do: an allowance that grows with its input, up to a maximum.
 #[derive(Debug, Default)]
 pub struct Budget {
     /// The size of the current document, with its patch.
     input_bytes: usize,
     /// The allowance for earlier documents, and for [`Self::spend_extra`].
     extra_units: usize,
+    /// What a longer time limit adds to the allowance and to the maximum.
+    added_units: usize,
     spent_units: usize,
+    kept_bytes: usize,
 }
 
 /// A path or patch that is valid, but too expensive.
@@ -41,7 +50,10 @@ pub struct Budget {
 #[non_exhaustive]
 pub enum WorkError {
     /// The [`Budget`] is spent.
-    #[error("the path or patch exceeds the work limit for this document: simplify or split it")]
+    #[error(
+        "the path or patch exceeds the work limit for this document: simplify or split it, or \
+         raise --script-time-max"
+    )]
     TooMuchWork,
     /// A query selects too many values.
     #[error("the path matches more than {MATCHES_MAX} values: select fewer, as with a slice")]
@@ -52,12 +64,24 @@ pub enum WorkError {
     /// A JSON Patch has too many steps.
     #[error("the patch exceeds the limit of {STEPS_MAX} steps: split it")]
     TooManySteps,
+    /// The intermediate results are too large.
+    #[doc(hidden)]
+    #[error("the command needs more than {KEPT_BYTES_MAX} bytes of temporary memory: split it")]
+    TooMuchMemory,
 }
 
 impl Budget {
     /// A budget of which nothing is spent. It grows with the largest input that it is used on.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// As [`Self::new`], for a command that may block its shard for `time`. A time below the usual
+    /// 2 s changes nothing.
+    #[doc(hidden)]
+    pub fn for_time(time: Duration) -> Self {
+        let added_millis = (time.as_millis() as usize).saturating_sub(USUAL_TIME_MILLIS);
+        Self { added_units: added_millis * (UNITS_MAX / USUAL_TIME_MILLIS), ..Self::default() }
     }
 
     /// Lets the next input add to the allowance of the earlier ones.
@@ -102,7 +126,8 @@ impl Budget {
     ///
     /// The budget is spent.
     pub fn spend_on_changes(&mut self, changes: &Changes) -> Result<(), WorkError> {
-        self.spend_extra(changes.written_bytes() / WRITTEN_BYTES_PER_UNIT)
+        self.spend_extra(changes.written_bytes() / WRITTEN_BYTES_PER_UNIT)?;
+        self.keep(changes.written_bytes())
     }
 
     /// Charges for removing `value`. For a member, that includes moving its object's last one.
@@ -131,23 +156,29 @@ impl Budget {
         let mut wider = Self { extra_units: UNITS_MAX, ..*self };
         let result = work(&mut wider);
         self.extra_units += wider.spent_units - self.spent_units;
-        self.spent_units = wider.spent_units;
+        (self.spent_units, self.kept_bytes) = (wider.spent_units, wider.kept_bytes);
         result
     }
 
     pub(crate) fn spend(&mut self, units: usize) -> Result<(), WorkError> {
         self.spent_units += units;
         let allowance = BASE_UNITS + self.extra_units + self.input_bytes * UNITS_PER_BYTE;
-        if self.spent_units > allowance.min(UNITS_MAX) {
+        if self.spent_units > allowance.min(UNITS_MAX) + self.added_units {
             return Err(WorkError::TooMuchWork);
         }
         Ok(())
     }
 
-    /// Charges for work that no simpler path would save. Only the fixed maximum limits it.
+    /// Charges for work that no simpler path would save. Only the maximum limits it.
     pub(crate) fn spend_extra(&mut self, units: usize) -> Result<(), WorkError> {
         self.extra_units += units;
         self.spend(units)
+    }
+
+    /// Charges for memory that the command may hold until its end.
+    pub(crate) fn keep(&mut self, bytes: usize) -> Result<(), WorkError> {
+        self.kept_bytes += bytes;
+        if self.kept_bytes > KEPT_BYTES_MAX { Err(WorkError::TooMuchMemory) } else { Ok(()) }
     }
 }
 
@@ -166,6 +197,6 @@ impl Budget {
 
     /// A budget with a large allowance, but only `units` below the fixed maximum.
     pub(crate) fn below_maximum(units: usize) -> Self {
-        Self { input_bytes: 1 << 30, extra_units: 0, spent_units: UNITS_MAX - units }
+        Self { input_bytes: 1 << 30, spent_units: UNITS_MAX - units, ..Self::default() }
     }
 }

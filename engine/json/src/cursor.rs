@@ -4,11 +4,13 @@
 
 use std::borrow::Cow;
 
-use memchr::memmem::Finder;
-
 use crate::list::{List, ReadAhead, prefetch};
 use crate::scan::{Offsets, Scanner};
+use crate::string::Escapes;
 use crate::tree::{Subtree, Tree};
+
+/// The escapes of a shorter string are counted without the index.
+const INDEXED_STRING_BYTES_MIN: usize = if cfg!(test) { 8 } else { 8 << 10 };
 
 /// The position of an existing byte.
 #[derive(Clone, Copy, Debug)]
@@ -22,12 +24,12 @@ pub(crate) struct Cursor<'a> {
 }
 
 /// Selects one of a container's commas.
-trait CommaSearch {
-    /// Whether the next `count` commas need not be seen.
-    fn skips_commas(&mut self, count: usize) -> bool;
+pub(crate) trait CommaSearch {
+    /// Whether a subtree inside the container, with `count` of its commas, need not be seen.
+    fn skips_subtree(&mut self, subtree: &Subtree, count: usize) -> bool;
 
-    /// Whether the commas of this piece need not be seen.
-    fn skips_piece(&mut self, _piece: &[u8]) -> bool {
+    /// Whether the commas of the piece at `start`, which is inside the container, need not be seen.
+    fn skips_piece(&mut self, _start: &Cursor<'_>) -> bool {
         false
     }
 
@@ -43,6 +45,26 @@ impl<'a> Cursor<'a> {
     pub(crate) fn at_start_of_list(list: &'a dyn List) -> Self {
         let start = Self::at_start_of_text(prefetch(list.element(0)));
         Self { list: (list.element_count() > 1).then_some(list), ..start }
+    }
+
+    /// `text` is that of the piece.
+    pub(crate) fn at_start_of_piece(list: &'a dyn List, piece: &Subtree, text: &'a [u8]) -> Self {
+        let (piece, offset) = (piece.before.elements(0) as u32, piece.before.bytes(0) as u32);
+        Self { list: Some(list), rest: text, piece, offset }
+    }
+
+    pub(crate) fn list(&self) -> Option<&'a dyn List> {
+        self.list
+    }
+
+    /// The index of its piece in the list.
+    pub(crate) fn piece(&self) -> usize {
+        self.piece as usize
+    }
+
+    /// The text from the position to the end of its piece.
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        self.rest
     }
 
     pub(crate) fn offset(&self) -> usize {
@@ -108,14 +130,38 @@ impl<'a> Cursor<'a> {
 
     /// From the opening quote of a member's name to the member's value.
     pub(crate) fn skip_name(self) -> Self {
+        self.skip_string(usize::MAX).advance(1)
+    }
+
+    /// From the opening quote of a string in a container to the byte after the string. It may stop
+    /// earlier, once it has passed more than `bytes_max`.
+    #[inline]
+    pub(crate) fn skip_string(self, bytes_max: usize) -> Self {
         let mut cursor = self.advance(1);
-        loop {
+        while cursor.offset() - self.offset() <= bytes_max {
             cursor = match memchr::memchr2(b'"', b'\\', cursor.rest) {
-                Some(at) if cursor.rest[at] == b'"' => return cursor.advance(at + 2),
+                Some(at) if cursor.rest[at] == b'"' => return cursor.advance(at + 1),
                 Some(at) => cursor.advance(at + 2),
                 None => cursor.advance(cursor.rest.len()),
             };
         }
+        cursor
+    }
+
+    /// The escapes of the string that starts here and has `bytes`.
+    pub(crate) fn escapes(self, bytes: usize) -> Escapes {
+        let (mut sum, end) = (Escapes::default(), self.offset() + bytes);
+        let list = self.list.filter(|_| bytes > self.rest.len().max(INDEXED_STRING_BYTES_MIN));
+        let Some((list, index)) = list.zip(list.and_then(List::index)) else {
+            self.for_each_part(bytes, &mut |part| sum.append_text(part));
+            return sum;
+        };
+        let last = Tree::new(list).traverse().next(0, |it| it.end(0) < end);
+        let last = last.expect("the string ends in a piece").before;
+        sum.append_text(self.rest);
+        index.add_escapes(list, self.piece() + 1..last.elements(0), &mut sum);
+        sum.append_text(&list.element(last.elements(0))[..end - last.bytes(0)]);
+        sum
     }
 
     /// From the start of a child at `depth` to the delimiter after `skipped` more children, or else
@@ -137,13 +183,8 @@ impl<'a> Cursor<'a> {
         usize::MAX - search.0
     }
 
-    /// From the start of a member at `depth` to the comma that begins `prefix`, which has the form
-    /// `,"name":`, or else to the closing bracket.
-    pub(crate) fn find_member(self, depth: u8, prefix: &[u8]) -> Self {
-        self.find_delimiter(depth, &mut Prefix { prefix, finder: None })
-    }
-
-    fn find_delimiter(self, depth: u8, search: &mut impl CommaSearch) -> Self {
+    /// From the start of a child at `depth` to the selected comma, or else to the closing bracket.
+    pub(crate) fn find_delimiter(self, depth: u8, search: &mut impl CommaSearch) -> Self {
         self.find_in_piece(Scanner::at_depth(depth), depth, search)
             .or_else(|| self.find_in_later_pieces(depth, search))
             .expect("each container is closed")
@@ -164,17 +205,17 @@ impl<'a> Cursor<'a> {
         let (list, from) = (self.list?, self.offset() + self.rest.len());
         let (mut traversal, mut pieces) = (Tree::new(list).traverse(), ReadAhead::new(list));
         loop {
-            let Subtree { before, summary } = traversal.next(0, |subtree| {
+            let piece = traversal.next(0, |subtree| {
                 if subtree.before.bytes(0) < from {
                     return subtree.end(0) <= from;
                 }
                 let summary = subtree.summary;
-                summary.depth_min >= depth && search.skips_commas(summary.commas_at(depth) as usize)
+                summary.depth_min >= depth
+                    && search.skips_subtree(subtree, summary.commas_at(depth) as usize)
             })?;
-            let (piece, offset) = (before.elements(0) as u32, before.bytes(0) as u32);
-            let rest = prefetch(pieces.element(piece as usize));
-            let start = Self { rest, piece, offset, ..self };
-            if (summary.depth_min < depth || !search.skips_piece(start.rest))
+            let text = prefetch(pieces.element(piece.pieces().start));
+            let (start, summary) = (Self::at_start_of_piece(list, &piece, text), piece.summary);
+            if (summary.depth_min < depth || !search.skips_piece(&start))
                 && let Some(found) = start.find_in_piece(summary.scanner, depth, search)
             {
                 return Some(found);
@@ -186,36 +227,18 @@ impl<'a> Cursor<'a> {
 /// Selects the comma after this many others.
 struct Nth(usize);
 
-impl CommaSearch for Nth {
+impl Nth {
     fn skips_commas(&mut self, count: usize) -> bool {
         self.0.checked_sub(count).map(|left| self.0 = left).is_some()
+    }
+}
+
+impl CommaSearch for Nth {
+    fn skips_subtree(&mut self, _: &Subtree, count: usize) -> bool {
+        self.skips_commas(count)
     }
 
     fn select(&mut self, _: &Cursor<'_>, commas: Offsets) -> Option<usize> {
         if self.skips_commas(commas.len()) { None } else { commas.iter().nth(self.0) }
-    }
-}
-
-/// Selects the comma at which the text starts with `prefix`.
-struct Prefix<'a> {
-    prefix: &'a [u8],
-    /// Most searches end before they need it.
-    finder: Option<Finder<'a>>,
-}
-
-impl CommaSearch for Prefix<'_> {
-    fn skips_commas(&mut self, count: usize) -> bool {
-        count == 0
-    }
-
-    fn skips_piece(&mut self, piece: &[u8]) -> bool {
-        let finder = self.finder.get_or_insert_with(|| Finder::new(self.prefix));
-        let tail = &piece[piece.len().saturating_sub(self.prefix.len())..];
-        let may_continue = |at| self.prefix.starts_with(&tail[at..]);
-        finder.find(piece).is_none() && !memchr::memchr_iter(b',', tail).any(may_continue)
-    }
-
-    fn select(&mut self, start: &Cursor<'_>, commas: Offsets) -> Option<usize> {
-        commas.iter().find(|at| start.advance(*at).starts_with(self.prefix))
     }
 }

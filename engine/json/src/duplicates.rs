@@ -6,6 +6,8 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
+use crate::string::hash_name;
+
 /// Up to this many members, comparing all pairs is faster than sorting.
 const PAIRWISE_MEMBERS_MAX: usize = 16;
 
@@ -36,7 +38,7 @@ impl Duplicates {
     #[inline]
     pub(crate) fn end_member(&mut self, text: &[u8], name: Range<usize>) {
         let (start, colon) = (name.start as u32, name.end as u32);
-        self.members.push(Member { name_hash: hash(&text[name]), start, colon });
+        self.members.push(Member { name_hash: hash_name(&text[name]), start, colon });
     }
 
     /// Looks for repeated names among the last `count` members, which form an object. A comma
@@ -89,7 +91,9 @@ impl Object<'_> {
         let key = |(index, member): (u64, &Member)| u64::from(member.name_hash) << 32 | index;
         let index = |key: &u64| *key as u32 as usize;
         let name = |key: &u64| self.name(index(key));
-        let mut keys: Vec<_> = (0..).zip(self.members).map(key).collect();
+        let may_repeat = self.repeated_hashes();
+        let members = (0..).zip(self.members).filter(|(_, it)| may_repeat(it));
+        let mut keys: Vec<_> = members.map(key).collect();
         keys.sort_unstable();
         for same_hash in keys.chunk_by_mut(|one, next| one >> 32 == next >> 32) {
             same_hash.sort_unstable_by_key(|key| (name(key), *key));
@@ -100,6 +104,27 @@ impl Object<'_> {
                 let later = same_name[1..].iter().map(|key| self.range(index(key)));
                 out.extend(later.map(|it| Substitution { old: it.start - 1..it.end, new: 0..0 }));
             }
+        }
+    }
+
+    /// A filter that accepts each member whose hash repeats, and an eighth of the others at most.
+    /// It takes less time than sorting them.
+    fn repeated_hashes(&self) -> impl Fn(&Member) -> bool {
+        let word_count = self.members.len().div_ceil(8);
+        let bit_of = move |member: &Member| {
+            let word = (u64::from(member.name_hash) * word_count as u64) >> u32::BITS;
+            (word as usize, 1_u64 << (member.name_hash % u64::BITS))
+        };
+        // Each pair has the bits that were seen, and those that were seen again.
+        let mut words = SmallVec::<[_; 8]>::from_elem((0, 0), word_count);
+        for (word, bit) in self.members.iter().map(bit_of) {
+            let (seen, repeated) = &mut words[word];
+            *repeated |= *seen & bit;
+            *seen |= bit;
+        }
+        move |member| {
+            let (word, bit) = bit_of(member);
+            words[word].1 & bit != 0
         }
     }
 
@@ -118,15 +143,4 @@ impl Object<'_> {
 fn has_repeated_hash(members: &[Member]) -> bool {
     let is_repeated = |(at, hash)| members[..at].iter().any(|it: &Member| it.name_hash == hash);
     members.iter().map(|it| it.name_hash).enumerate().any(is_repeated)
-}
-
-fn hash(name: &[u8]) -> u32 {
-    /// 2^64 divided by the golden ratio.
-    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
-    let (words, tail) = name.as_chunks();
-    let tail = tail.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
-    let hash = words.iter().fold(tail, |hash, word| {
-        hash.wrapping_mul(MULTIPLIER).rotate_left(26) ^ u64::from_le_bytes(*word)
-    });
-    (hash.wrapping_mul(MULTIPLIER) >> 32) as u32
 }

@@ -5,6 +5,8 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
+use crate::index::Index;
+
 /// The maximum number of elements that a sequential read requests at once.
 const READ_AHEAD_ELEMENTS_MAX: usize = 32;
 const CACHE_LINE_BYTES: usize = 64;
@@ -25,6 +27,12 @@ pub trait List {
         for (index, element) in (first..).zip(into) {
             *element = self.element(index);
         }
+    }
+
+    /// The index of the document, if the list can keep one. Without it, searches scan the text.
+    #[doc(hidden)]
+    fn index(&self) -> Option<&Index> {
+        None
     }
 }
 

@@ -3,12 +3,13 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::budget::{BYTES_PER_UNIT, SKIPPED_BYTES_MAX, skipping_units};
+use crate::budget::{BYTES_PER_UNIT, skipping_units};
 use crate::{Budget, Children, Members, Value, WorkError};
 
 /// Up to this many names, a search for each is faster than decoding every name of the object.
 pub(crate) const SEARCHES_MAX: usize = 32;
-const SEARCHED_BYTES_PER_UNIT: usize = 256;
+/// A search through the index takes as long as decoding this many names.
+const NAMES_PER_SEARCH: usize = 32;
 
 pub(crate) type Member<'a> = (Cow<'a, str>, Value<'a>);
 
@@ -36,16 +37,11 @@ pub(crate) fn child_count(value: Value<'_>, budget: &mut Budget) -> Result<usize
     Ok(value.child_count().unwrap_or(0))
 }
 
-/// The cost of the search in `parent` that had the result `found`.
+/// The cost of the search in `parent` that had the result `found`, without the inner pieces of an
+/// object.
 pub(crate) fn search_units(parent: Value<'_>, found: Option<Value<'_>>) -> usize {
     let bytes = found.map_or_else(|| parent.text_bytes(), |it| it.offset() - parent.offset());
-    let units = (1 + skipping_units(bytes)) * if found.is_some() { 1 } else { 2 };
-    if bytes <= SKIPPED_BYTES_MAX || !parent.is_object() {
-        return units;
-    }
-    // A search for a name reads the ends of each member.
-    let searched_bytes = bytes.min(parent.child_count().unwrap_or(0) * SKIPPED_BYTES_MAX);
-    units + searched_bytes / SEARCHED_BYTES_PER_UNIT
+    (1 + skipping_units(bytes)) * if found.is_some() { 1 } else { 2 }
 }
 
 /// The member `name`, if `object` is an object and has it.
@@ -57,8 +53,9 @@ pub(crate) fn member<'a>(
     if !object.is_object() {
         return Ok(None);
     }
-    let found = object.member(name);
-    budget.spend(name.len() / BYTES_PER_UNIT + search_units(object, found))?;
+    let mut units = name.len() / BYTES_PER_UNIT;
+    let found = object.search_member(name, &mut units);
+    budget.spend(units + search_units(object, found))?;
     Ok(found)
 }
 
@@ -68,7 +65,9 @@ pub(crate) fn members<'a>(
     names: &[&str],
     budget: &mut Budget,
 ) -> Result<Vec<Option<Value<'a>>>, WorkError> {
-    if names.len() <= SEARCHES_MAX {
+    if names.len() <= SEARCHES_MAX
+        || Some(names.len() * NAMES_PER_SEARCH) < object.child_count() && object.has_index()
+    {
         return names.iter().map(|name| member(object, name, budget)).collect();
     }
     let units = |name: &str| ordering_units(names.len()) + name.len() / BYTES_PER_UNIT;

@@ -38,15 +38,24 @@ impl ParseError {
     }
 }
 
-/// If the input is an array, also returns the index of its first element that repeats a name.
-pub(crate) fn normalize(input: &[u8]) -> Result<(Vec<u8>, Option<usize>), ParseError> {
+/// What the parser has noticed.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Findings {
+    /// If the input is an array, the index of its first element that repeats a name. The text does
+    /// not show that, but it makes a JSON Patch invalid.
+    pub(crate) element_with_repeated_name: Option<usize>,
+    /// The number of members of the widest object.
+    pub(crate) member_count_max: usize,
+}
+
+pub(crate) fn normalize(input: &[u8]) -> Result<(Vec<u8>, Findings), ParseError> {
     let out = Vec::with_capacity(input.len() + 1);
     let mut writer = Writer {
         out,
         depth: 0,
         duplicates: Duplicates::default(),
         index_in_root: 0,
-        element_with_repeated_name: None,
+        findings: Findings::default(),
     };
     // Validating all input at once is faster. The other reader finds the position of a bad byte.
     let result = match str::from_utf8(input) {
@@ -54,7 +63,7 @@ pub(crate) fn normalize(input: &[u8]) -> Result<(Vec<u8>, Option<usize>), ParseE
         Err(_) => writer.copy_all(serde_json::Deserializer::from_slice(input)),
     };
     match result {
-        Ok(()) => Ok((writer.duplicates.resolve(writer.out), writer.element_with_repeated_name)),
+        Ok(()) => Ok((writer.duplicates.resolve(writer.out), writer.findings)),
         Err(error) => Err(ParseError {
             message: error.to_string(),
             line: error.line(),
@@ -69,7 +78,7 @@ struct Writer {
     depth: usize,
     duplicates: Duplicates,
     index_in_root: usize,
-    element_with_repeated_name: Option<usize>,
+    findings: Findings,
 }
 
 impl Writer {
@@ -177,8 +186,9 @@ impl<'de> Visitor<'de> for &mut Writer {
         }
         self.check_size::<A::Error>()?;
         if self.duplicates.end_object(&self.out, count) && self.depth == 2 {
-            self.element_with_repeated_name.get_or_insert(self.index_in_root);
+            self.findings.element_with_repeated_name.get_or_insert(self.index_in_root);
         }
+        self.findings.member_count_max = self.findings.member_count_max.max(count);
         self.close(b'}');
         Ok(())
     }

@@ -1,9 +1,10 @@
 //! A list that can be changed without changing or copying the stored elements.
 
+use std::cell::OnceCell;
 use std::ops::Range;
 
 use crate::rewrite::Replacement;
-use crate::{Changes, List, ListMut, Text};
+use crate::{Changes, Index, List, ListMut, Text};
 
 /// A document after some [`Changes`], for a command whose edits depend on its earlier ones.
 #[derive(Debug)]
@@ -13,6 +14,7 @@ pub struct Overlay<'a> {
     /// For each element, its index in `stored`, or `stored_count` plus its index in `written`.
     sources: Vec<u32>,
     written: Vec<Vec<u8>>,
+    index: OnceCell<Index>,
 }
 
 impl<'a> Overlay<'a> {
@@ -24,6 +26,7 @@ impl<'a> Overlay<'a> {
             stored_count,
             sources: (0..stored_count as u32).collect(),
             written: Vec::new(),
+            index: OnceCell::new(),
         }
     }
 
@@ -78,10 +81,22 @@ impl List for Overlay<'_> {
             None => self.stored.element(source as usize),
         }
     }
+
+    fn index(&self) -> Option<&Index> {
+        Some(self.index.get_or_init(|| {
+            let Some(stored) = self.stored.index() else { return Index::new(None) };
+            // The stored list keeps the names, so that the next overlay need not read them.
+            stored.update_names(self.stored);
+            let mut index = stored.clone();
+            self.changes().apply(&mut index);
+            index
+        }))
+    }
 }
 
 impl ListMut for Overlay<'_> {
     fn replace(&mut self, index: usize, element: &[u8]) {
+        self.index.get_mut().into_iter().for_each(|it| it.replace(index, element));
         match self.written_index(self.sources[index]) {
             Some(index) => element.clone_into(&mut self.written[index]),
             None => self.sources[index] = self.write(element),
@@ -89,11 +104,13 @@ impl ListMut for Overlay<'_> {
     }
 
     fn insert(&mut self, index: usize, element: &[u8]) {
+        self.index.get_mut().into_iter().for_each(|it| it.insert(index, element));
         let source = self.write(element);
         self.sources.insert(index, source);
     }
 
     fn cut(&mut self, indices: Range<usize>) {
+        self.index.get_mut().into_iter().for_each(|it| it.cut(indices.clone()));
         for &source in &self.sources[indices.clone()] {
             if let Some(index) = self.written_index(source) {
                 self.written[index] = Vec::new();

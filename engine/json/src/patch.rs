@@ -11,7 +11,7 @@ use self::draft::{Draft, StepError};
 pub use self::step::InvalidStep;
 use self::step::Step;
 use crate::budget::STEPS_MAX;
-use crate::{Changes, LimitError, List, Pointer, Text, WorkError};
+use crate::{Budget, Changes, LimitError, List, Pointer, Text, WorkError};
 
 /// A list of valid steps.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl<'t> Patch<'t> {
             return Err(PatchError::Work(WorkError::TooManySteps));
         }
         let steps = root.children().enumerate().map(|(step, value)| {
-            if patch.element_with_repeated_name == Some(step) {
+            if patch.findings.element_with_repeated_name == Some(step) {
                 return Err(PatchError::Invalid { step, cause: InvalidStep::RepeatedMember });
             }
             Step::parse(value).map_err(|cause| PatchError::Invalid { step, cause })
@@ -85,7 +85,23 @@ impl<'t> Patch<'t> {
         base: Pointer<'_>,
         bytes_max: usize,
     ) -> Result<Changes, PatchError> {
-        let mut draft = Draft::new(list, base, bytes_max, self.text_bytes);
+        self.run_with_budget(list, base, bytes_max, Budget::new())
+    }
+
+    /// As [`Self::run`], with another work limit.
+    ///
+    /// # Errors
+    ///
+    /// A step fails, or exceeds `bytes_max` or another limit.
+    #[doc(hidden)]
+    pub fn run_with_budget(
+        &self,
+        list: &dyn List,
+        base: Pointer<'_>,
+        bytes_max: usize,
+        budget: Budget,
+    ) -> Result<Changes, PatchError> {
+        let mut draft = Draft::new(list, base, bytes_max, self.text_bytes, budget);
         for (index, step) in self.steps.iter().enumerate() {
             draft.apply(step).map_err(|error| match error {
                 StepError::Failed(cause) => PatchError::Failed { step: index, cause },

@@ -1,6 +1,7 @@
 //! Compares documents with serde_json and with a tree. Tiny pieces put boundaries everywhere.
 
 mod editing;
+mod index;
 mod model;
 mod parsing;
 mod patches;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::OnceLock;
 
-use crate::normalize::{ParseError, normalize};
+use crate::normalize::{Findings, ParseError, normalize};
 use crate::number::Number;
 use crate::split::Capacity;
 use crate::string::write_string;
@@ -19,8 +19,7 @@ const SCANNED_BYTES_MAX: usize = 8 << 10;
 pub struct Text {
     bytes: Vec<u8>,
     list: OnceLock<Vec<Vec<u8>>>,
-    /// See [`normalize`]. The bytes no longer show it, but it makes a JSON Patch invalid.
-    pub(crate) element_with_repeated_name: Option<usize>,
+    pub(crate) findings: Findings,
 }
 
 impl Text {
@@ -31,8 +30,8 @@ impl Text {
     ///
     /// If the input is not one JSON value in UTF-8, or exceeds [`DEPTH_MAX`](crate::DEPTH_MAX).
     pub fn parse(input: &[u8]) -> Result<Self, ParseError> {
-        let (bytes, element_with_repeated_name) = normalize(input)?;
-        Ok(Self { bytes, list: OnceLock::new(), element_with_repeated_name })
+        let (bytes, findings) = normalize(input)?;
+        Ok(Self { bytes, list: OnceLock::new(), findings })
     }
 
     /// A string.
@@ -50,7 +49,7 @@ impl Text {
     }
 
     pub(crate) fn of_normalized(bytes: Vec<u8>) -> Self {
-        Self { bytes, list: OnceLock::new(), element_with_repeated_name: None }
+        Self { bytes, list: OnceLock::new(), findings: Findings::default() }
     }
 
     /// The text, in UTF-8.
@@ -61,6 +60,12 @@ impl Text {
     /// The text, in UTF-8.
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
+    }
+
+    /// The number of members of the widest object, if the text was parsed; otherwise 0.
+    #[doc(hidden)]
+    pub fn member_count_max(&self) -> usize {
+        self.findings.member_count_max
     }
 
     /// The whole value. The first call on a long text copies it into pieces.

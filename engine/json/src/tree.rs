@@ -4,6 +4,8 @@
 //! root. A node is the summaries of its children. It needs no pointers: the counts of the preceding
 //! summaries add up to a child's index. The root of a short document is its text.
 
+use std::ops::Range;
+
 use crate::list::List;
 use crate::summary::{Counts, HEIGHT_MAX, PackedSummary, SUMMARY_BYTES, Summary};
 
@@ -74,6 +76,11 @@ impl<'a> Tree<'a> {
 }
 
 impl Subtree {
+    /// The list indices of its pieces.
+    pub(crate) fn pieces(&self) -> Range<usize> {
+        self.before.elements(0)..self.before.elements(0) + self.summary.counts.elements(0)
+    }
+
     /// The offset of its end among the bytes of `level`.
     pub(crate) fn end(&self, level: usize) -> usize {
         self.before.bytes(level) + self.summary.counts.bytes(level)

@@ -8,8 +8,9 @@ use smallvec::SmallVec;
 use crate::budget::{DECODED_BYTES_PER_UNIT, skipping_units};
 use crate::cursor::Cursor;
 use crate::list::List;
+use crate::member_search::find_member;
 use crate::number::Number;
-use crate::string::{ContentCounter, unquote};
+use crate::string::unquote;
 use crate::text::Text;
 
 /// The type of a value.
@@ -137,19 +138,30 @@ impl<'a> Value<'a> {
             && (self.offset()..self.offset() + self.text_bytes()).contains(&other.offset())
     }
 
-    /// A member of an object. The search reads each piece in which an earlier member starts, so use
-    /// [`Self::members`] to find many.
+    /// A member of an object. Unless the list has an index, the search reads each piece in which an
+    /// earlier member starts, so use [`Self::members`] to find many.
     pub fn member(self, name: &str) -> Option<Self> {
+        self.search_member(name, &mut 0)
+    }
+
+    /// As [`Self::member`]. Adds the cost of the pieces between the object's first and last one.
+    pub(crate) fn search_member(self, name: &str, units: &mut usize) -> Option<Self> {
         let Children { cursor, depth, .. } = self.members().0;
         let (first, prefix) = (cursor?, member_prefix(name));
         let is_first_child = first.starts_with(&prefix[1..]);
-        let before = if is_first_child { self.start } else { first.find_member(depth, &prefix) };
+        let before =
+            if is_first_child { self.start } else { find_member(first, depth, &prefix, units) };
         (before.byte() != b'}').then(|| Self {
             start: before.advance(prefix.len()),
             delimiter_before: before.offset() as u32,
             is_first_child,
             depth,
         })
+    }
+
+    /// Whether its document can have an index of names.
+    pub(crate) fn has_index(self) -> bool {
+        self.start.list().is_some_and(|list| list.index().is_some())
     }
 
     /// An element of an array. A negative index counts from the end.
@@ -209,9 +221,8 @@ impl<'a> Value<'a> {
     /// The length of a string's content in UTF-8, without a copy.
     pub fn string_bytes(self) -> Option<usize> {
         (self.start.byte() == b'"').then(|| {
-            let mut counter = ContentCounter::default();
-            self.for_each_part(&mut |part| counter.add(part));
-            counter.bytes()
+            let bytes = self.text_bytes();
+            bytes - self.start.escapes(bytes).added_bytes as usize - "\"\"".len()
         })
     }
 

@@ -17,6 +17,7 @@ mod inverse;
 mod kind;
 mod large;
 mod lazy_free;
+mod list_index;
 mod operation;
 mod owned;
 mod page;
@@ -42,6 +43,8 @@ pub(crate) use inverse::InverseOperations;
 pub use kind::{CollectionError, CollectionType, Kind};
 pub(super) use large::LargeCollection;
 pub use lazy_free::free_dropped_pages;
+#[doc(hidden)]
+pub use list_index::ListIndex;
 pub use operation::{Operation, RangeRemoval, STREAM_ENTRY_TAG};
 pub(super) use operation::{edits_stream_but_no_entry, has_patch_or_range, sets_field_expiry};
 pub use owned::OwnedCollection;

@@ -98,6 +98,58 @@ class Document:
         ]
 
 
+class Map:
+    """A wide object, whose members are found through an index, and a long string."""
+
+    def __init__(self, key: str, members: int) -> None:
+        self.key, self._members = key, members
+        self._value: dict[str, Any] = {}
+
+    def reset(self) -> list[Command]:
+        counts = {self._name(number): 0 for number in range(self._members)}
+        self._value = {"text": '"\n' * self._members, "counts": counts}
+        return [("JSON.SET", self.key, "$", json.dumps(self._value))]
+
+    def edit(self, random: Random) -> Edit:
+        # A few names throughout the object, so that each is removed and added often.
+        name = self._name(random.randrange(0, self._members, self._members // 20))
+        path, suffix = f"$.counts.{name}", "\\" * random.randrange(200)
+
+        def add() -> Reply:
+            if name in self._value["counts"]:
+                return None
+            self._value["counts"][name] = 0
+            return b"OK"
+
+        def count() -> Reply:
+            if name not in self._value["counts"]:
+                return b"[]"
+            self._value["counts"][name] += 7
+            return b"[%d]" % self._value["counts"][name]
+
+        def delete() -> Reply:
+            return b"%d" % (self._value["counts"].pop(name, None) is not None)
+
+        def append() -> Reply:
+            self._value["text"] += suffix
+            return [b"%d" % len(self._value["text"])]
+
+        edits = [
+            Edit(("JSON.SET", self.key, path, 0, "NX"), add),
+            Edit(("JSON.NUMINCRBY", self.key, path, 7), count),
+            Edit(("JSON.DEL", self.key, path), delete),
+            Edit(("JSON.STRAPPEND", self.key, "$.text", json.dumps(suffix)), append),
+        ]
+        return random.choice(edits)
+
+    def matches(self, client: Client) -> bool:
+        return bool(read_json(client, self.key) == self._value)
+
+    @staticmethod
+    def _name(number: int) -> str:
+        return f"{'m' * (1 + number % 150)}{number}"
+
+
 class Layer:
     def __init__(self, capacity: int, error_rate: float) -> None:
         self.capacity, self.error_rate, self.items = capacity, error_rate, 0

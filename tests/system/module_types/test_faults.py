@@ -18,7 +18,7 @@ from tests.harness.resp import Refused
 from tests.harness.waiting import PATIENCE, until
 from tests.harness.writes import outcomes
 from tests.system.module_types.histories import History, PlainHistory, editing
-from tests.system.module_types.models import Document, Filter, strings_of
+from tests.system.module_types.models import Document, Filter, Map, strings_of
 from tests.system.power_cuts.machines import FLAGS, Machine, boot, cut_power, machines, newcomer
 
 IS_FULL = "PICCOLO_FULL" in os.environ
@@ -36,6 +36,8 @@ class Scenario:
             History(Document("small-document", 2, 50)),
             History(Document("cross-slot-document", 2, 1500), "document-log"),
             PlainHistory(Document("plain-document", 400 * SCALE, 3000)),
+            History(Map("wide-document", 5000 * SCALE)),
+            History(Map("cross-slot-wide-document", 500), "wide-log"),
             History(Filter("large-filter", 1_000_000 * SCALE)),
             History(Filter("growing-filter", 10), "filter-log"),
         ]

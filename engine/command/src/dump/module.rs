@@ -6,6 +6,7 @@ use piccolo_rdb::payload::{self, PayloadError};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_store::collection::{Collection, CollectionType, OwnedCollection};
 use piccolo_store::keyspace::Keyspace;
+use piccolo_store::keyspace::settings::CommandSettings;
 
 use crate::bad_argument::BadArgument;
 use crate::bloom::layout;
@@ -17,7 +18,9 @@ pub(super) fn to_payload(
     format: Option<Format>,
 ) -> Result<Vec<u8>, PayloadError> {
     if value.collection_type() == CollectionType::Json {
-        let document = Document::new(value).ok().flatten().ok_or(PayloadError::Damaged)?;
+        let settings = CommandSettings::default();
+        let document = Document::new(value, &settings).ok().flatten();
+        let document = document.ok_or(PayloadError::Damaged)?;
         return Ok(payload::build_module(|to| write_document(&document.root().text(), to)));
     }
     if format == Some(Format::Valkey9) {

@@ -12,12 +12,13 @@ use crate::events::{self, MODULE_CLASS};
 /// `key [path]`: replies with the number of deleted values.
 pub(super) fn delete(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (path, mut count) = (path_at(call.args, 2), 0);
+    let mut budget = stored::budget(call.keyspace);
     stored::update(call.keyspace, call.key, |document| {
         let change;
         (change, count) = match document {
             None => (Change::None, 0),
             Some(_) if is_root_path(path) => (Change::Delete, 1),
-            Some(document) => remove_matches(document, &Path::parse(path)?)?,
+            Some(document) => remove_matches(document, &Path::parse(path)?, &mut budget)?,
         };
         Ok(change)
     })?;
@@ -48,9 +49,10 @@ pub(super) fn clear(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 fn remove_matches(
     document: &Document<'_>,
     path: &Path<'_>,
+    budget: &mut Budget,
 ) -> Result<(Change, usize), BadArgument> {
-    let (root, mut budget) = (document.root(), Budget::new());
-    let mut matches = path.select(root, &mut budget)?;
+    let root = document.root();
+    let mut matches = path.select(root, budget)?;
     if matches.is_empty() {
         return Ok((Change::None, 0));
     }

@@ -30,10 +30,10 @@ pub(super) fn edit_each<T: Clone>(
     edit: impl for<'a> Fn(&mut Edits<'a>, Value<'a>, Option<T>) -> Result<Option<T>, BadJson>,
     write_reply: impl FnOnce(&mut Results<'_, T>, &mut Reply<'_>) -> HandlerResult,
 ) -> HandlerResult {
-    let bytes_max = call.keyspace.value_bytes_max();
+    let (bytes_max, mut budget) = (call.keyspace.value_bytes_max(), stored::budget(call.keyspace));
     stored::update(call.keyspace, call.key, |document| {
         let (document, path) = (document.ok_or(BadJson::NoKey)?, Path::parse(path)?);
-        let (root, mut budget) = (document.root(), Budget::new());
+        let root = document.root();
         let matches = path.select(root, &mut budget)?;
         budget.spend_on_edits(matches.len())?;
         let may_repeat = !matches.is_sorted_by(|one, next| one.offset() < next.offset());

@@ -23,18 +23,19 @@ use crate::key_at;
 pub(super) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let Call { args, key, ref mut keyspace, ref mut reply } = *call;
     let Options { paths, format, encoding } = Options::parse(args, reply.resp3())?;
+    let budget = &mut stored::budget(keyspace);
     let Some(document) = stored::read(keyspace, key)? else {
         reply.null();
         return Ok(());
     };
     let (root, limit) = (document.root(), Limit::of(reply));
     if encoding != Encoding::Text {
-        return write_expanded(root, &paths, encoding, reply);
+        return write_expanded(root, &paths, encoding, budget, reply);
     }
     let mut text = Vec::new();
     if let [path] = paths[..] {
         let path = Path::parse(path)?;
-        let found = Found::at(&path, path.is_legacy(), root, &mut Budget::new())?;
+        let found = Found::at(&path, path.is_legacy(), root, budget)?;
         let found = found.ok_or(BadJson::NoMatch)?;
         if format.is_compact() {
             return found.write(limit, reply);
@@ -42,13 +43,15 @@ pub(super) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         limit.check(reply, found.text_bytes())?;
         found.append(&mut text);
     } else {
-        append_by_path(root, &paths, &mut text, |bytes| limit.check(reply, bytes))?;
+        append_by_path(root, &paths, budget, &mut text, |bytes| limit.check(reply, bytes))?;
     }
-    if !format.is_compact() {
-        let formatted = format.write(&std::mem::take(&mut text), limit.bytes_max, &mut text);
-        formatted.or(Err(BadJson::ReplyTooLong(limit.bytes_max)))?;
+    if format.is_compact() {
+        reply.bulk(&text);
+    } else {
+        let bytes = format.formatted_bytes(&text, limit.bytes_max);
+        let bytes = bytes.or(Err(BadJson::ReplyTooLong(limit.bytes_max)))?;
+        reply.bulk_from(bytes, |out| format.append(&text, out));
     }
-    reply.bulk(&text);
     Ok(())
 }
 
@@ -56,7 +59,7 @@ pub(super) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 pub(super) fn get_many(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| {
         let (limit, path) = (Limit::of(reply), Path::parse(args.get(args.len() - 1)));
-        let mut budget = Budget::new();
+        let mut budget = stored::budget(keyspace);
         reply.array(args.len() - 2);
         for index in 1..args.len() - 1 {
             budget.start_document();
@@ -164,15 +167,16 @@ fn total_bytes(values: &[Value<'_>]) -> usize {
 fn append_by_path(
     root: Value<'_>,
     paths: &[&[u8]],
+    budget: &mut Budget,
     out: &mut Vec<u8>,
     check_size: impl Fn(usize) -> HandlerResult,
 ) -> HandlerResult {
     let only_first = paths.iter().all(|path| is_legacy_path(path));
-    let (mut seen, mut budget) = (BTreeSet::new(), Budget::new());
+    let mut seen = BTreeSet::new();
     let distinct = paths.iter().filter(|path| seen.insert(**path));
     out.push(b'{');
     for (index, path) in distinct.filter_map(|path| Path::parse(path).ok()).enumerate() {
-        let found = Found::at(&path, only_first, root, &mut budget)?.ok_or(BadJson::NoMatch)?;
+        let found = Found::at(&path, only_first, root, budget)?.ok_or(BadJson::NoMatch)?;
         check_size(out.len() + found.text_bytes())?;
         if index > 0 {
             out.push(b',');
@@ -190,13 +194,13 @@ fn write_expanded(
     root: Value<'_>,
     paths: &[&[u8]],
     encoding: Encoding,
+    budget: &mut Budget,
     reply: &mut Reply<'_>,
 ) -> HandlerResult {
-    let (limit, mut budget) = (Limit::of(reply), Budget::new());
+    let limit = Limit::of(reply);
     reply.array(paths.len());
     for path in paths {
-        let matches =
-            Path::parse(path).map_or(Ok(Matches::new()), |it| it.select(root, &mut budget))?;
+        let matches = Path::parse(path).map_or(Ok(Matches::new()), |it| it.select(root, budget))?;
         limit.check(reply, total_bytes(&matches))?;
         if encoding == Encoding::Expanded {
             matches.iter().try_for_each(|value| budget.spend_on_decoding(*value, DEPTH_MAX))?;

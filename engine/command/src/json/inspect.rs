@@ -156,22 +156,24 @@ impl Query {
     fn run_with_budget(self, call: &mut Call<'_, '_, '_>, describe: Describe<'_>) -> HandlerResult {
         let Call { args, key, ref mut keyspace, ref mut reply } = *call;
         let (word, limit) = (path_at(args, self.path_index), Limit::of(reply));
+        let budget = &mut stored::budget(keyspace);
         match (stored::read(keyspace, key)?, Path::parse(word)) {
             (None, _) if is_legacy_path(word) => self.legacy_without_key?(reply),
             (None, _) => self.without_key?(reply),
             (_, Err(_)) if is_legacy_path(word) && !self.legacy_needs_match => reply.null(),
             (Some(document), Ok(path)) if path.is_legacy() => {
-                let mut budget = Budget::new();
-                match path.first(document.root(), &mut budget)? {
+                match path.first(document.root(), budget)? {
                     Some(value) => {
                         self.check_type(value)?;
-                        describe(value, &mut budget, reply)?;
+                        describe(value, budget, reply)?;
                     }
                     None if self.legacy_needs_match => return Err(BadJson::NoMatch.into()),
                     None => reply.null(),
                 }
             }
-            (Some(document), path) => self.write_all(document.root(), &path?, describe, reply)?,
+            (Some(document), path) => {
+                self.write_all(document.root(), &path?, describe, budget, reply)?;
+            }
         }
         limit.check(reply, 0)
     }
@@ -181,14 +183,14 @@ impl Query {
         root: Value<'_>,
         path: &Path<'_>,
         describe: Describe<'_>,
+        budget: &mut Budget,
         reply: &mut Reply<'_>,
     ) -> HandlerResult {
-        let mut budget = Budget::new();
-        let (matches, limit) = (path.select(root, &mut budget)?, Limit::of(reply));
+        let (matches, limit) = (path.select(root, budget)?, Limit::of(reply));
         reply.array(matches.len());
         for value in matches {
             match self.check_type(value) {
-                Ok(()) => describe(value, &mut budget, reply)?,
+                Ok(()) => describe(value, budget, reply)?,
                 Err(_) => reply.null(),
             }
             limit.check(reply, 0)?;

@@ -6,7 +6,7 @@
 mod failure;
 mod options;
 
-use piccolo_json::{Budget, Edits, Patch, Pointer, Text, merge, merge_into_nothing};
+use piccolo_json::{Edits, Patch, Pointer, Text, merge, merge_into_nothing};
 use piccolo_schema::features::MODULE_TYPES;
 use piccolo_store::collection::CollectionType;
 
@@ -121,10 +121,11 @@ fn json_patch(call: &mut Call<'_, '_, '_>, pointer: Pointer<'_>) -> Result<(), F
     let (text, options) = parse_text_and_options(call, "piccolo.json.patch")?;
     let patch = Patch::parse(&text)?;
     let (version, bytes_max) = (version_of_key(call), call.keyspace.value_bytes_max());
+    let budget = stored::budget(call.keyspace);
     let document = existing_document(call)?;
     pointer.get(document.root()).ok_or_else(Failure::no_value)?;
     options.check(version, true)?;
-    let change = Change::Edit(patch.run(&document, pointer, bytes_max)?);
+    let change = Change::Edit(patch.run_with_budget(&document, pointer, bytes_max, budget)?);
     Write { change, is_created: false, expiry: options.expiry, event: "json.set" }.apply(call)
 }
 
@@ -136,11 +137,12 @@ fn merge_patch(call: &mut Call<'_, '_, '_>, pointer: Pointer<'_>) -> Result<(), 
         options.check(None, false)?;
         (Change::Put(merge_into_nothing(patch.root())), true)
     } else {
+        let budget = &mut stored::budget(call.keyspace);
         let document = existing_document(call)?;
         let (target, mut edits) = (pointer.get(document.root()), Edits::new(&document, bytes_max));
         options.check(version, target.is_some())?;
         if let Some(target) = target {
-            merge(&mut edits, target, patch.root(), &mut Budget::new())?;
+            merge(&mut edits, target, patch.root(), budget)?;
         } else {
             pointer.put(&mut edits, document.root(), merge_into_nothing(patch.root()).root())?;
         }

@@ -18,12 +18,13 @@ use crate::call::{Call, HandlerResult};
 pub(super) fn set(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (args, bytes_max) = (call.args, call.keyspace.value_bytes_max());
     let Options { condition, precision } = Options::parse(args, "json.set")?;
+    let budget = &mut stored::budget(call.keyspace);
     update(call, |document| {
         let mut new = parse_value(args.get(3))?;
         if let Some(precision) = precision {
             new = precision.round_arrays(&new)?;
         }
-        Target::find(document, args.get(2), condition, &mut Budget::new())?.set(new, bytes_max)
+        Target::find(document, args.get(2), condition, budget)?.set(new, bytes_max)
     })
 }
 
@@ -35,8 +36,9 @@ pub(super) fn merge(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     else {
         return Err(BadArgument::Syntax);
     };
+    let budget = &mut stored::budget(call.keyspace);
     update(call, |document| {
-        let (patch, budget) = (parse_value(args.get(3))?, &mut Budget::new());
+        let patch = parse_value(args.get(3))?;
         let (list, targets) =
             match (Target::find(document, args.get(2), Condition::Always, budget)?, document) {
                 (Target::Root, Some(list)) => (list, [Value::root(list)].into()),

@@ -31,7 +31,7 @@ fn plan(call: &mut Call<'_, '_, '_>) -> Result<Vec<Change>, BadArgument> {
     let mut indices: Vec<_> = (1..args.len()).step_by(3).collect();
     indices.sort_by_key(|index| args.get(*index));
     let mut results: Vec<_> = indices.iter().map(|_| Ok(Change::None)).collect();
-    let mut budget = Budget::new();
+    let mut budget = stored::budget(call.keyspace);
     for same_key in indices.chunk_by(|one, next| args.get(*one) == args.get(*next)) {
         let key = key_at(args, call.keyspace, same_key[0]);
         let document = stored::read(call.keyspace, key);

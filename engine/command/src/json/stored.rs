@@ -2,16 +2,24 @@
 
 use std::ops::Range;
 
-use piccolo_json::{Changes, LimitError, List, ListMut, Text, Value, is_complete};
-use piccolo_store::collection::{Collection, CollectionType, Editor, OwnedCollection};
+use piccolo_json::{Budget, Changes, Index, LimitError, List, ListMut, Text, Value, is_complete};
+use piccolo_store::collection::{Collection, CollectionType, Editor, ListIndex, OwnedCollection};
+use piccolo_store::keyspace::settings::CommandSettings;
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use crate::bad_argument::BadArgument;
 use crate::bad_argument::json::BadJson;
 
+/// A new document with an object of this many members is indexed at once, while its text is in the
+/// CPU's caches. Any other is indexed by the first search that needs it.
+const INDEXED_MEMBERS_MIN: usize = 4096;
+
 /// A stored document.
 #[derive(Clone, Copy)]
-pub(crate) struct Document<'a>(Collection<'a>);
+pub(crate) struct Document<'a> {
+    elements: Collection<'a>,
+    settings: &'a CommandSettings,
+}
 
 /// What a command does to its key. The key keeps its TTL.
 pub(crate) enum Change {
@@ -24,11 +32,15 @@ pub(crate) enum Change {
 
 impl<'a> Document<'a> {
     /// `None` for the empty collection, which stands for an absent key.
-    pub(crate) fn new(collection: Collection<'a>) -> Result<Option<Self>, BadJson> {
-        if !is_complete(&Self(collection)) {
+    pub(crate) fn new(
+        elements: Collection<'a>,
+        settings: &'a CommandSettings,
+    ) -> Result<Option<Self>, BadJson> {
+        let document = Self { elements, settings };
+        if !is_complete(&document) {
             return Err(BadJson::Incomplete);
         }
-        Ok((!collection.is_empty()).then_some(Self(collection)))
+        Ok((!elements.is_empty()).then_some(document))
     }
 
     pub(crate) fn root(&self) -> Value<'_> {
@@ -38,18 +50,28 @@ impl<'a> Document<'a> {
 
 impl List for Document<'_> {
     fn element_count(&self) -> usize {
-        self.0.len()
+        self.elements.len()
     }
 
     fn element(&self, index: usize) -> &[u8] {
-        self.0.at(index).map_or(&[], |element| element.name)
+        self.elements.at(index).map_or(&[], |element| element.name)
     }
 
     fn elements<'a>(&'a self, first: usize, into: &mut [&'a [u8]]) {
-        for (element, place) in self.0.range(first..first + into.len()).zip(into) {
+        for (element, place) in self.elements.range(first..first + into.len()).zip(into) {
             *place = element.name;
         }
     }
+
+    fn index(&self) -> Option<&Index> {
+        let create = || DocumentIndex(Index::new(self.settings.index_bytes.clone()));
+        self.elements.list_index(create).map(|it| &it.0)
+    }
+}
+
+/// The work that one command may do.
+pub(crate) fn budget(keyspace: &Keyspace<'_>) -> Budget {
+    Budget::for_time(keyspace.settings().script_time_max)
 }
 
 /// The document under `key`, if there is one.
@@ -57,7 +79,8 @@ pub(crate) fn read<'k>(
     keyspace: &'k mut Keyspace<'_>,
     key: Key<'_>,
 ) -> Result<Option<Document<'k>>, BadArgument> {
-    Ok(Document::new(keyspace.collection_of_type(key, CollectionType::Json)?)?)
+    let settings = keyspace.settings();
+    Ok(Document::new(keyspace.collection_of_type(key, CollectionType::Json)?, settings)?)
 }
 
 /// Applies the change that `decide` computes from the document under `key`. Since `decide` can only
@@ -67,13 +90,13 @@ pub(crate) fn update(
     key: Key<'_>,
     decide: impl FnOnce(Option<&Document<'_>>) -> Result<Change, BadArgument>,
 ) -> Result<(), BadArgument> {
-    let bytes_max = keyspace.value_bytes_max();
+    let (bytes_max, settings) = (keyspace.value_bytes_max(), keyspace.settings());
     let remaining = keyspace.alter_of_type(key, CollectionType::Json, |editor| {
-        let change = decide(Document::new(editor.read())?.as_ref())?;
+        let change = decide(Document::new(editor.read(), settings)?.as_ref())?;
         if let Change::Put(text) = &change {
             check_size(text, bytes_max)?;
         }
-        Ok::<_, BadArgument>(apply_in_place(editor, change))
+        Ok::<_, BadArgument>(apply_in_place(editor, change, settings))
     })??;
     match remaining {
         Change::Put(text) => {
@@ -89,7 +112,8 @@ pub(crate) fn update(
 /// A document without a key.
 pub(crate) fn build(keyspace: &Keyspace<'_>, text: &Text) -> Result<OwnedCollection, LimitError> {
     check_size(text, keyspace.value_bytes_max())?;
-    Ok(keyspace.build_of_type(CollectionType::Json, |editor| overwrite(editor, text)).0)
+    let fill = |editor: &mut Editor<'_>| overwrite(editor, text, keyspace.settings());
+    Ok(keyspace.build_of_type(CollectionType::Json, fill).0)
 }
 
 pub(crate) fn check_size(text: &Text, bytes_max: usize) -> Result<(), LimitError> {
@@ -97,10 +121,10 @@ pub(crate) fn check_size(text: &Text, bytes_max: usize) -> Result<(), LimitError
 }
 
 /// Returns the change if it needs the keyspace, which frees a large document lazily.
-fn apply_in_place(editor: &mut Editor<'_>, change: Change) -> Change {
+fn apply_in_place(editor: &mut Editor<'_>, change: Change, settings: &CommandSettings) -> Change {
     match &change {
         Change::Edit(changes) => changes.apply(&mut ListEditor(editor)),
-        Change::Put(text) if !editor.read().is_large() => overwrite(editor, text),
+        Change::Put(text) if !editor.read().is_large() => overwrite(editor, text, settings),
         _ => return change,
     }
     // As in Redis, writing an equal value counts as a change.
@@ -108,7 +132,7 @@ fn apply_in_place(editor: &mut Editor<'_>, change: Change) -> Change {
     Change::None
 }
 
-fn overwrite(editor: &mut Editor<'_>, text: &Text) {
+fn overwrite(editor: &mut Editor<'_>, text: &Text, settings: &CommandSettings) {
     let (old_count, mut count) = (editor.read().len(), 0);
     text.for_each_element(&mut |element| {
         if count < old_count {
@@ -120,6 +144,32 @@ fn overwrite(editor: &mut Editor<'_>, text: &Text) {
     });
     if count < old_count {
         editor.cut(count..old_count);
+    }
+    if text.member_count_max() >= INDEXED_MEMBERS_MIN {
+        let document = Document { elements: editor.read(), settings };
+        document.index().inspect(|index| index.update_names(&document));
+    }
+}
+
+/// Lets the store report its changes to an index.
+#[derive(Debug)]
+struct DocumentIndex(Index);
+
+impl ListIndex for DocumentIndex {
+    fn replace(&mut self, index: usize) {
+        self.0.replace(index, &[]);
+    }
+
+    fn insert(&mut self, index: usize) {
+        self.0.insert(index, &[]);
+    }
+
+    fn cut(&mut self, indices: Range<usize>) {
+        self.0.cut(indices);
+    }
+
+    fn boxed_clone(&self) -> Box<dyn ListIndex> {
+        Box::new(Self(self.0.clone()))
     }
 }
 

@@ -120,6 +120,30 @@ fn an_edit_of_a_large_document_replicates_few_bytes() {
 }
 
 #[test]
+fn the_members_of_a_wide_object_are_found_after_a_rollback_a_replay_and_a_copy() {
+    let members: Vec<_> = (0..5000).map(|it| format!(r#""m{it}":{it}"#)).collect();
+    let document = format!("{{{}}}", members.join(","));
+    let (mut leader, mut follower) = (slot_with(&document), slot_with(&document));
+    let has = |slot: &mut Slot, name: &str| run(slot, &format!("JSON.GET k $.{name}")) != "$2 []";
+    for step in 0..300 {
+        let (old, new) = (format!("m{}", step * 13), format!("n{step}"));
+        run(&mut leader, &format!(r#"JSON.MERGE k $ {{"{old}":null,"{new}":1}}"#));
+        let records = std::mem::take(&mut leader.changes.records);
+        follower.keyspace(|it| it.run_tentatively(&records, &mut None, |_| ()).unwrap());
+        assert!(has(&mut follower, &old) && !has(&mut follower, &new), "step {step}");
+        follower.keyspace(|it| it.apply_records(&records).unwrap());
+        follower.changes.records.clear();
+        for slot in [&mut leader, &mut follower] {
+            assert!(!has(slot, &old) && has(slot, &new), "step {step}");
+            assert!(has(slot, &format!("m{}", 4999 - step)), "step {step}");
+        }
+    }
+    run(&mut leader, &format!("JSON.SET original $ {document}"));
+    assert_eq!(run(&mut leader, "COPY original k REPLACE"), ":1");
+    assert!((0..5000).step_by(13).all(|it| has(&mut leader, &format!("m{it}"))));
+}
+
+#[test]
 fn no_command_grows_a_document_beyond_the_value_limit() {
     let mut slot = slot_with(r#"{"a":[],"s":""}"#);
     slot.value_bytes_max = 20;

@@ -198,6 +198,8 @@ impl Context {
             bloom_defaults: self.settings.bloom_defaults,
             stream_batch_bytes_max: self.settings.stream_batch_bytes_max,
             stream_batch_entries_max: self.settings.stream_batch_entries_max,
+            script_time_max: self.settings.script_time_max,
+            index_bytes: Some(self.counters.index_bytes.clone()),
         };
     }
 

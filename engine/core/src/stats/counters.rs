@@ -1,6 +1,8 @@
 //! A shard's counters: updated by the thread that runs the shard, and published to all threads.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use piccolo_command::script::gauges::ScriptGauges;
 use piccolo_schema::database::Database;
@@ -81,6 +83,8 @@ pub(crate) struct Counters {
     pub(crate) routed_commands: u64,
     /// The entries and bytes of all the shard's slots, and the set of slots that it leads.
     pub(crate) entry_and_byte_totals: ShardTotals,
+    /// The memory of the documents' indexes, which those totals omit.
+    pub(crate) index_bytes: Arc<AtomicUsize>,
     pub(crate) expired: ExpiredCounts,
     /// See [`crate::rdb::change_count`].
     pub(crate) unreplicated_changes: u64,
@@ -139,6 +143,12 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
+    /// The shard's part of `used_memory`.
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.entry_and_byte_totals.bytes() + self.index_bytes.load(Relaxed)
+    }
+
     /// Reclassifies a connection, and the `bytes` received on it so far, as native protocol.
     pub(crate) fn reclassify_as_native(&mut self, bytes: usize) {
         self.native_connections_accepted += 1;
@@ -389,7 +399,7 @@ impl SharedCounters {
     #[inline]
     pub(crate) fn publish_keyspace_counters(&self, counters: &Counters) {
         self.keys.set(counters.entry_and_byte_totals.led() as u64);
-        self.publish_bytes(counters.entry_and_byte_totals.bytes() as u64);
+        self.publish_bytes(counters.memory_bytes() as u64);
         self.expired.set(counters.expired.keys);
         self.state.unreplicated_changes.set(counters.unreplicated_changes);
     }

@@ -54,8 +54,9 @@ impl<'a> Draft<'a> {
         base: Pointer<'a>,
         bytes_max: usize,
         patch_bytes: usize,
+        budget: Budget,
     ) -> Self {
-        Self { overlay: Overlay::new(list), base, bytes_max, patch_bytes, budget: Budget::new() }
+        Self { overlay: Overlay::new(list), base, bytes_max, patch_bytes, budget }
     }
 
     pub(super) fn changes(&self) -> Changes {

@@ -28,7 +28,7 @@ pub(super) fn singular<'a>(
     let (is_measured, mut units) = (!budget.is_unused(), 1);
     let found = segments.iter().try_fold(root, |parent, segment| {
         let child = match segment {
-            Segment::Children(Selector::Name(name)) => parent.member(name),
+            Segment::Children(Selector::Name(name)) => parent.search_member(name, &mut units),
             Segment::Children(Selector::Index(index)) => element(parent, *index),
             _ => None,
         };
@@ -76,6 +76,7 @@ impl<'a> Evaluator<'_, 'a> {
         let mut root_matches = Vec::new();
         for query in root_queries {
             let matches = self.with(&root_matches).collect(query, start, usize::MAX)?;
+            self.budget.keep(size_of_val(&matches[..]))?;
             root_matches.push(matches);
         }
         self.with(&root_matches).collect(segments, start, count_max)

@@ -4,7 +4,9 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::Value as Json;
 
+use super::index::Indexed;
 use super::model::{Model, capacities, models, nested, parse, set_member, text_of};
+use super::reading::check;
 use super::storage::check_tree;
 use crate::{DEPTH_MAX, Edits, LimitError, RemovalOrder, Value};
 
@@ -16,7 +18,7 @@ proptest! {
         capacity in capacities(),
         batches in vec(vec(any::<u8>(), 0..200), 1..5),
     ) {
-        let mut list = model.to_list(capacity);
+        let mut list = Indexed::new(model.to_list(capacity));
         for choices in batches {
             let swaps = choices.len() % 2 == 0 && Value::root(&list).text_bytes() <= 1024;
             let edits = Edits::new(&list, usize::MAX);
@@ -24,8 +26,9 @@ proptest! {
             let mut batch = Batch { edits, swaps, choices, large: &large };
             batch.edit(Value::root(&list), &mut model);
             batch.edits.finish_with(capacity).unwrap().apply(&mut list);
-            prop_assert_eq!(text_of(&list), model.to_string());
-            check_tree(&list, capacity);
+            prop_assert_eq!(text_of(&list.elements), model.to_string());
+            check_tree(&list.elements, capacity);
+            check(Value::root(&list), &model);
         }
     }
 }

@@ -39,7 +39,7 @@ fn large_integers_are_compared_exactly() {
     assert!(Number::Unsigned(u64::MAX) < Number::Float(u64::MAX as f64));
 }
 
-fn check(value: Value<'_>, model: &Model) {
+pub(super) fn check(value: Value<'_>, model: &Model) {
     assert_eq!(value.to_text().to_string(), model.to_string());
     let children: Vec<_> = value.children().collect();
     match model {

@@ -1,5 +1,7 @@
 //! The limits of paths: linear work succeeds, and the rest is refused.
 
+use std::time::Duration;
+
 use super::model::{join, nested, parse};
 use super::paths::path;
 use crate::{Budget, DEPTH_MAX, Path, WorkError};
@@ -42,6 +44,24 @@ fn repeated_passes_are_refused() {
 fn no_document_gets_more_than_the_maximum() {
     let visit = |length| count(&array("0", length), "$..x", Budget::below_maximum(1000));
     assert_eq!([visit(900), visit(1000)], [Ok(0), Err(WorkError::TooMuchWork)]);
+}
+
+#[test]
+fn a_longer_time_limit_allows_more_work_but_a_shorter_one_no_less() {
+    let (document, text) = (array("0", 2000), format!("$[?{}@==0]", "@==1||".repeat(400)));
+    let count_within =
+        |millis| count(&document, &text, Budget::for_time(Duration::from_millis(millis)));
+    assert_eq!([2000, 2500].map(count_within), [Err(WorkError::TooMuchWork), Ok(2000)]);
+    assert_eq!(count(&document, "$..*", Budget::for_time(Duration::ZERO)), Ok(2000));
+}
+
+#[test]
+fn intermediate_results_are_limited_however_long_a_command_may_take() {
+    let mut budget = Budget::for_time(Duration::from_mins(1));
+    budget.keep(511 << 20).unwrap();
+    let document = parse(&array("0", 30_000));
+    let result = path("$[?$[*]]").first(document.root(), &mut budget);
+    assert_eq!(result.err(), Some(WorkError::TooMuchMemory));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use super::block::{Cursor, Elements};
 use super::element::Element;
 use super::expiring::{self, ExpiringFields};
 use super::kind::{CollectionType, Kind};
+use super::list_index::ListIndexCell;
 use super::operation::Operation;
 use super::page::Order;
 use super::secondary::SecondaryIndex;
@@ -36,6 +37,7 @@ pub(crate) struct LargeCollection {
     pub(super) by_score: Option<SecondaryIndex>,
     /// The scan cursor (place) of a list's first element, adjusted so that scans miss nothing.
     list_head_cursor: u64,
+    pub(super) list_index: ListIndexCell,
     /// For a stream, whose `elements` are [compressed](super::stream).
     pub(super) stream: Option<Box<StreamState>>,
 }
@@ -63,6 +65,7 @@ impl LargeCollection {
             expiring: None,
             by_score,
             list_head_cursor: NEW_LIST_HEAD_CURSOR,
+            list_index: ListIndexCell::default(),
             stream: (kind == Kind::Stream).then(Box::default),
         }
     }
@@ -241,6 +244,7 @@ impl LargeCollection {
         if let Some(stream) = &mut self.stream {
             return stream.apply(elements, operation);
         }
+        self.list_index.report(operation, elements.len());
         match operation {
             Operation::Set(element) => self.put_or_remove(element.name, Some(element)),
             Operation::SetExpiring(Element { name, value }, at) => {

@@ -1,7 +1,9 @@
 //! The settings that commands read. A shard owns them, and each of its keyspaces borrows them.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::Duration;
 
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
@@ -20,6 +22,8 @@ pub(super) static DEFAULTS: CommandSettings = CommandSettings {
     bloom_defaults: BloomDefaults::STANDARD,
     stream_batch_bytes_max: 4096,
     stream_batch_entries_max: 100,
+    script_time_max: Duration::ZERO,
+    index_bytes: None,
 };
 
 /// The settings that commands read.
@@ -39,6 +43,10 @@ pub struct CommandSettings {
     pub stream_batch_bytes_max: usize,
     /// `stream-node-max-entries`; 0 for no limit.
     pub stream_batch_entries_max: usize,
+    /// `script-time-max`, which can also raise the work limit of JSON paths.
+    pub script_time_max: Duration,
+    /// Counts the memory of the [indexes](crate::collection::ListIndex) that commands create.
+    pub index_bytes: Option<Arc<AtomicUsize>>,
 }
 
 impl Default for CommandSettings {

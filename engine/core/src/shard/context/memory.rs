@@ -38,7 +38,7 @@ pub(crate) struct MemoryLimit {
     /// The size limit for one value. With eviction a value must fit on every node, or all other
     /// entries would be evicted for it in vain.
     pub(crate) value_bytes_max: usize,
-    /// Bytes in the other shards at the last measurement.
+    /// Bytes in the other shards, and in the indexes of this one, at the last measurement.
     sibling_bytes: Cell<usize>,
     /// The size of this shard at which it measures again.
     remeasure_at_shard_bytes: Cell<usize>,
@@ -104,7 +104,7 @@ impl Context {
     #[inline(never)]
     pub(crate) fn measure_memory(&self) -> usize {
         let (own, limit) = (self.counters.entry_and_byte_totals.bytes(), self.memory.limit());
-        self.own_shared_counters().publish_bytes(own as u64);
+        self.own_shared_counters().publish_bytes(self.counters.memory_bytes() as u64);
         let all = self.shard_states().map(|it| it.memory.bytes.get() as usize).sum::<usize>();
         let siblings = all - own;
         self.memory.sibling_bytes.set(siblings);

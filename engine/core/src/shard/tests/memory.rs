@@ -50,6 +50,21 @@ fn one_shard_may_use_what_the_other_leaves() {
 }
 
 #[test]
+fn the_index_that_a_read_builds_counts_until_its_document_is_deleted() {
+    let mut node = Node::with_limit("noeviction");
+    let uncounted = |node: &Node| {
+        node.shards[0].env.context.measure_memory() - node.held().iter().sum::<usize>()
+    };
+    let members: Vec<_> = (0..3000).map(|it| format!(r#""{it}":0"#)).collect();
+    assert_eq!(node.call(0, &format!("JSON.SET k $ '{{{}}}'", members.join(","))), "+OK\r\n");
+    assert_eq!(uncounted(&node), 0);
+    assert_eq!(node.call(0, "JSON.GET k .2900"), "$1\r\n0\r\n");
+    assert!(uncounted(&node) > 4 * 3000);
+    assert_eq!(node.call(0, "DEL k"), ":1\r\n");
+    assert_eq!(uncounted(&node), 0);
+}
+
+#[test]
 fn a_value_may_be_longer_than_an_equal_part_of_the_limit() {
     let mut node = Node::with_limit("allkeys-lru");
     assert_eq!(node.call(0, "SETRANGE k 1500000 x"), ":1500001\r\n");
