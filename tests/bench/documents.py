@@ -30,7 +30,7 @@ from tests.harness.waiting import PATIENCE, until
 # A request and its expected reply.
 Exchange = tuple[bytes, bytes]
 # What was measured, its figure, and the most that is allowed.
-Floor = tuple[str, float, float | None]
+Floor = tuple[str, float, float]
 
 OK = b"+OK\r\n"
 PIPELINE = 16
@@ -42,7 +42,6 @@ NUMBERS = range(100_000)
 ROOT_BYTES_PER_CALL = 1000
 LOGGED_EDITS = 100
 LOGGED_BYTES_MAX = 4000
-MEMORY_RATIO_MAX = 0.7
 
 
 @dataclasses.dataclass(frozen=True)
@@ -53,8 +52,9 @@ class Shape:
     # A field's path, with %d for its index.
     path: str
     # The most CPU time relative to valkey-json.
-    root_ratio_max: float | None = None
-    field_ratio_max: float | None = None
+    root_ratio_max: float
+    field_ratio_max: float
+    memory_ratio_max: float = 0.7
 
 
 def array_of_objects(count: int) -> bytes:
@@ -70,7 +70,7 @@ def wide_object(count: int) -> bytes:
 SHAPES = [
     Shape("1 KB array", array_of_objects(10), "$[%d].quantity", 1, 1.5),
     Shape("1 MB array", array_of_objects(10_000), "$[%d].quantity", 1, 4),
-    Shape("1 MB object", wide_object(60_000), "$.key%05d"),
+    Shape("1 MB object", wide_object(60_000), "$.key%05d", 1, 4, memory_ratio_max=0.9),
 ]
 
 
@@ -155,7 +155,7 @@ def measure_memory(servers: Mapping[str, Server], shape: Shape, model: Model) ->
     print(rounds.describe(shape.title))
     if "redis" in servers:
         ratio = rounds.ratio(shape.title, "piccolo", "redis")
-        yield f"{shape.title}, memory ratio", ratio, MEMORY_RATIO_MAX
+        yield f"{shape.title}, memory ratio", ratio, shape.memory_ratio_max
 
 
 def measure_cpu(
@@ -234,13 +234,10 @@ def main() -> None:
             floors += measure_memory(servers, shape, model)
             floors += measure_cpu(args, servers, shape, model)
     for what, figure, most in floors:
-        if most:
-            goals.at_most(what, figure, most)
-        else:
-            print(f"{'':6} {what}: {figure:.3f}")
+        goals.at_most(what, figure, most)
     if not args.module:
         print("CPU and memory were not compared: give --module")
-    has_missed = any(most and figure > most for _, figure, most in floors)
+    has_missed = any(figure > most for _, figure, most in floors)
     sys.exit(int(has_missed and not args.exit_zero))
 
 

@@ -50,6 +50,12 @@ FIXTURES = {
     "hll": "PFADD KEY < a# b# c# >",
     "array": "JSON.SET KEY . $array",
     "object": "JSON.SET KEY . $object",
+    "map": "JSON.SET KEY . $map",
+    "deep": "JSON.SET KEY . $deep",
+    "names": "JSON.SET KEY . $names",
+    "prose": "JSON.SET KEY . $prose",
+    "members": "ZADD KEY < 0 ${padding}# >",
+    "fields": "HSET KEY < ${padding}# $padding >",
     "scalar": "JSON.SET KEY . 1",
     "bloom": "BF.INSERT KEY CAPACITY ${n}0 ITEMS < m# >",
     "log": "< XADD KEY # f v ; > XGROUP CREATE KEY g 0",
@@ -314,6 +320,34 @@ BF.INSERT @bloom ITEMS $unique
 BF.LOADCHUNK !bloom 11 $unique
 """
 
+# Wide and deep documents, long strings, and long names and members.
+SHAPES_READ = """
+JSON.GET @object $$.m$mid
+JSON.GET @map $$.users.m$mid.n
+JSON.GET @map $$.users.absent
+JSON.TYPE @deep $$${levels}.m$mid
+JSON.GET @names $$.${padding}$mid
+JSON.STRLEN @prose .s
+PICCOLO.JSON.GET @map /users/m$mid
+ZRANK @members ${padding}$mid
+HGET @fields ${padding}$mid
+"""
+
+SHAPES_WRITTEN = """
+JSON.SET @object $$.m$mid $unique
+JSON.SET @map $$.users.n$unique 1
+JSON.SET @map $$.users.m9 1; JSON.DEL @map $$.users.m9
+JSON.MERGE @map $$.users {"m$mid":{"n":$unique},"n$unique":1}
+JSON.MSET @map $$.users.m1.n $unique @map $$.users.m$mid.n $unique
+JSON.NUMINCRBY @deep $$${levels}.m$mid 1
+JSON.SET @names $$.${padding}$unique 1
+JSON.STRAPPEND @prose .s "x"
+PICCOLO.JSON.PATCH @map /users [{"op":"add","path":"/n$unique","value":1}]
+PICCOLO.JSON.SET @map /users/m8 1; PICCOLO.JSON.DEL @map /users/m8
+ZADD @members 0 ${padding}$unique
+HSET @fields ${padding}$mid $unique
+"""
+
 LARGE_READS = """
 GET @string
 DIGEST @string
@@ -450,8 +484,8 @@ MULTI; < LMOVE !list !List LEFT RIGHT ; > EXEC
 """
 
 GROUPS = [
-    Group(CONSTANT, CONSTANT, writes=False, size=1000, cases=SMALL_READS),
-    Group(CONSTANT, CONSTANT, writes=True, size=1000, cases=SMALL_WRITES),
+    Group(CONSTANT, CONSTANT, writes=False, size=1000, cases=SMALL_READS + SHAPES_READ),
+    Group(CONSTANT, CONSTANT, writes=True, size=1000, cases=SMALL_WRITES + SHAPES_WRITTEN),
     Group(LINEAR, CONSTANT, writes=False, size=150, cases=LARGE_READS),
     Group(LINEAR, CONSTANT, writes=True, size=150, cases=SMALL_CHANGES),
     Group(LINEAR, LINEAR, writes=True, size=150, cases=LARGE_WRITES + LARGE_RESULTS),

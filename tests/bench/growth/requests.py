@@ -1,5 +1,6 @@
 """Turns a case into commands, creates their keys, and measures them."""
 
+import functools
 import hashlib
 import itertools
 import re
@@ -12,6 +13,9 @@ from tests.harness.resp import Reply
 
 # Transactions copy strings below 256 KiB, which would hide growth.
 STRING_BYTES_PER_ELEMENT = 270
+# Makes a name or a member long.
+PADDING = "x" * 300
+DEPTH = 100
 EXISTS = "return redis.call('EXISTS', unpack(KEYS))"
 LIBRARY = f"""#!lua name=growth
 redis.register_function{{
@@ -60,11 +64,12 @@ class Requests:
 
     def variables(self, size: int) -> dict[str, object]:
         return {
+            **_documents(size),
             "n": size,
             "mid": size // 2,
             "text": "x" * size * STRING_BYTES_PER_ELEMENT,
-            "array": "[" + ",".join(['{"n":1,"b":true,"s":"x","a":[1]}'] * size) + "]",
-            "object": "{" + ",".join(f'"m{number}":1' for number in range(size)) + "}",
+            "padding": PADDING,
+            "levels": ".a" * DEPTH,
             "last_bit": 8 * (size * STRING_BYTES_PER_ELEMENT - 1),
             "unique": next(self.unique),
             # Keeps a hash out of its compact encoding.
@@ -109,6 +114,22 @@ class Requests:
             line = FIXTURES[fixture].replace("KEY", original)
             self.meter.client.call_all(self._prepare(line, Mode.ONE_SLOT, size)[0])
         return [["COPY", original, key, "REPLACE"]]
+
+
+@functools.cache
+def _documents(size: int) -> dict[str, str]:
+    def object_of(prefix: str, value: str) -> str:
+        return "{" + ",".join(f'"{prefix}{number}":{value}' for number in range(size)) + "}"
+
+    item = '{"n":1,"b":true,"s":"x","a":[1]}'
+    return {
+        "array": "[" + ",".join([item] * size) + "]",
+        "object": object_of("m", "1"),
+        "map": '{"users":' + object_of("m", item) + "}",
+        "deep": '{"a":' * DEPTH + object_of("m", "1") + "}" * DEPTH,
+        "names": object_of(PADDING, "1"),
+        "prose": '{"s":"' + "A line with an escape at its end.\\n" * size + '"}',
+    }
 
 
 def _repeat(words: str, size: int) -> str:
