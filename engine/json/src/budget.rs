@@ -1,6 +1,6 @@
 //! Bounds the work of paths and patches, which run on a shard's thread without yielding.
 //!
-//! Work is counted, not timed, so a command has the same result on every machine. One unit is about
+//! Work is counted, not timed, so the speed of the machine decides no result. One unit is about
 //! the cost of visiting one value: 50 to 100 ns.
 
 use std::time::Duration;
@@ -42,7 +42,8 @@ pub struct Budget {
     /// What a longer time limit adds to the allowance and to the maximum.
     added_units: usize,
     spent_units: usize,
-    kept_bytes: usize,
+    /// The memory of intermediate results. Whatever frees some restores the earlier value.
+    pub(crate) kept_bytes: usize,
 }
 
 /// A path or patch that is valid, but too expensive.
@@ -175,7 +176,7 @@ impl Budget {
         self.spend(units)
     }
 
-    /// Charges for memory that the command may hold until its end.
+    /// Charges for the memory of an intermediate result.
     pub(crate) fn keep(&mut self, bytes: usize) -> Result<(), WorkError> {
         self.kept_bytes += bytes;
         if self.kept_bytes > KEPT_BYTES_MAX { Err(WorkError::TooMuchMemory) } else { Ok(()) }

@@ -152,7 +152,7 @@ impl<'a> Cursor<'a> {
     pub(crate) fn escapes(self, bytes: usize) -> Escapes {
         let (mut sum, end) = (Escapes::default(), self.offset() + bytes);
         let list = self.list.filter(|_| bytes > self.rest.len().max(INDEXED_STRING_BYTES_MIN));
-        let Some((list, index)) = list.zip(list.and_then(List::index)) else {
+        let Some((list, index)) = list.zip(list.and_then(List::document_index)) else {
             self.for_each_part(bytes, &mut |part| sum.append_text(part));
             return sum;
         };

@@ -17,11 +17,14 @@ pub(crate) use self::names::{Candidates, NAME_BYTES_MAX};
 use crate::list::{List, ListMut, ReadAhead};
 use crate::string::Escapes;
 
+/// Comparing this many entries of the table takes about as long as scanning a piece.
+const ENTRIES_PER_SCANNED_PIECE: usize = 64;
+
 /// The index of one document. It must get each change of that document's list, as a [`ListMut`].
 /// A clone costs a few bytes for each element.
 #[doc(hidden)]
 #[derive(Debug)]
-pub struct Index(Mutex<State>);
+pub struct DocumentIndex(Mutex<State>);
 
 /// Each part is built when a search first needs it.
 #[derive(Clone, Debug)]
@@ -38,7 +41,7 @@ struct PieceEscapes {
     escapes: Escapes,
 }
 
-impl Index {
+impl DocumentIndex {
     /// An empty index. Its memory counts in `total_bytes` until it is dropped.
     pub fn new(total_bytes: Option<Arc<AtomicUsize>>) -> Self {
         let charge = Charge::new(total_bytes);
@@ -51,14 +54,15 @@ impl Index {
     }
 
     /// Those of `pieces` that may have a comma at their lowest depth before `name`, which has its
-    /// quotes and at most [`NAME_BYTES_MAX`]. `None` if the list is too long for an index.
+    /// quotes and at most [`NAME_BYTES_MAX`]. `None` if a scan of the pieces is faster.
     pub(crate) fn find_name(
         &self,
         list: &dyn List,
         name: &[u8],
         pieces: Range<usize>,
     ) -> Option<Candidates> {
-        Some(lock(&self.0).current_names(list)?.find(name, pieces))
+        let entry_count_max = ENTRIES_PER_SCANNED_PIECE * pieces.len();
+        lock(&self.0).current_names(list)?.find(name, pieces, entry_count_max)
     }
 
     /// Adds the escapes of `pieces`, which lie inside one string.
@@ -87,13 +91,13 @@ impl Index {
     }
 }
 
-impl Clone for Index {
+impl Clone for DocumentIndex {
     fn clone(&self) -> Self {
         Self(Mutex::new(lock(&self.0).clone()))
     }
 }
 
-impl ListMut for Index {
+impl ListMut for DocumentIndex {
     fn replace(&mut self, index: usize, _: &[u8]) {
         self.change(|State { names, escapes, .. }| {
             if let Some(names) = names {
@@ -137,7 +141,9 @@ impl State {
 
     fn update_charge(&mut self) {
         let escapes = self.escapes.capacity() * size_of::<Option<PieceEscapes>>();
-        self.charge.set(size_of::<Index>() + escapes + self.names.as_ref().map_or(0, Names::bytes));
+        self.charge.set(
+            size_of::<DocumentIndex>() + escapes + self.names.as_ref().map_or(0, Names::bytes),
+        );
     }
 }
 

@@ -51,7 +51,7 @@ pub use budget::{Budget, WorkError};
 pub use edits::{Changes, Edits};
 pub use format::Format;
 #[doc(hidden)]
-pub use index::Index;
+pub use index::DocumentIndex;
 pub use limits::{DEPTH_MAX, LimitError};
 pub use list::{List, ListMut};
 pub use location::{last_edited, relocate};

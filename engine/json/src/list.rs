@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::index::Index;
+use crate::index::DocumentIndex;
 
 /// The maximum number of elements that a sequential read requests at once.
 const READ_AHEAD_ELEMENTS_MAX: usize = 32;
@@ -31,7 +31,7 @@ pub trait List {
 
     /// The index of the document, if the list can keep one. Without it, searches scan the text.
     #[doc(hidden)]
-    fn index(&self) -> Option<&Index> {
+    fn document_index(&self) -> Option<&DocumentIndex> {
         None
     }
 }

@@ -10,7 +10,7 @@ use crate::tree::{Subtree, Tree};
 /// An object is wide if its members start in at least this many pieces.
 const WIDE_OBJECT_PIECES_MIN: usize = if cfg!(test) { 1 } else { 8 };
 const SEARCHED_BYTES_PER_UNIT: usize = 256;
-const INDEX_ENTRIES_PER_UNIT: usize = 32;
+const INDEX_ENTRIES_PER_UNIT: usize = 64;
 
 /// From the start of a member at `depth` to the comma that begins `prefix`, which has the form
 /// `,"name":`, or else to the closing bracket. Adds the cost of the inner pieces to `units`.
@@ -57,7 +57,7 @@ impl Search<'_> {
         if inner.len().min(commas) < WIDE_OBJECT_PIECES_MIN {
             return None;
         }
-        let candidates = list.index()?.find_name(list, name, inner)?;
+        let candidates = list.document_index()?.find_name(list, name, inner)?;
         *self.units += candidates.entry_count / INDEX_ENTRIES_PER_UNIT;
         Some(candidates)
     }

@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::ops::Range;
 
 use crate::rewrite::Replacement;
-use crate::{Changes, Index, List, ListMut, Text};
+use crate::{Changes, DocumentIndex, List, ListMut, Text};
 
 /// A document after some [`Changes`], for a command whose edits depend on its earlier ones.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub struct Overlay<'a> {
     /// For each element, its index in `stored`, or `stored_count` plus its index in `written`.
     sources: Vec<u32>,
     written: Vec<Vec<u8>>,
-    index: OnceCell<Index>,
+    index: OnceCell<DocumentIndex>,
 }
 
 impl<'a> Overlay<'a> {
@@ -82,9 +82,11 @@ impl List for Overlay<'_> {
         }
     }
 
-    fn index(&self) -> Option<&Index> {
+    fn document_index(&self) -> Option<&DocumentIndex> {
         Some(self.index.get_or_init(|| {
-            let Some(stored) = self.stored.index() else { return Index::new(None) };
+            let Some(stored) = self.stored.document_index() else {
+                return DocumentIndex::new(None);
+            };
             // The stored list keeps the names, so that the next overlay need not read them.
             stored.update_names(self.stored);
             let mut index = stored.clone();

@@ -147,8 +147,11 @@ impl<'p> Path<'p> {
         }
         budget.allow_for(root.text_bytes());
         let regexes = &mut *self.regexes.borrow_mut();
+        let kept_bytes = budget.kept_bytes;
         let mut evaluator = Evaluator { budget, regexes, root_matches: &[] };
-        evaluator.query_from(root, segments, &self.root_queries, count_max)
+        let matches = evaluator.query_from(root, segments, &self.root_queries, count_max);
+        budget.kept_bytes = kept_bytes;
+        matches
     }
 }
 

@@ -161,7 +161,7 @@ impl<'a> Value<'a> {
 
     /// Whether its document can have an index of names.
     pub(crate) fn has_index(self) -> bool {
-        self.start.list().is_some_and(|list| list.index().is_some())
+        self.start.list().is_some_and(|list| list.document_index().is_some())
     }
 
     /// An element of an array. A negative index counts from the end.

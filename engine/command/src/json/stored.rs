@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use piccolo_json::{Budget, Changes, Index, LimitError, List, ListMut, Text, Value, is_complete};
+use piccolo_json::{
+    Budget, Changes, DocumentIndex, LimitError, List, ListMut, Text, Value, is_complete,
+};
 use piccolo_store::collection::{Collection, CollectionType, Editor, ListIndex, OwnedCollection};
 use piccolo_store::keyspace::settings::CommandSettings;
 use piccolo_store::keyspace::{Key, Keyspace};
@@ -63,8 +65,8 @@ impl List for Document<'_> {
         }
     }
 
-    fn index(&self) -> Option<&Index> {
-        let create = || DocumentIndex(Index::new(self.settings.index_bytes.clone()));
+    fn document_index(&self) -> Option<&DocumentIndex> {
+        let create = || StoredIndex(DocumentIndex::new(self.settings.index_bytes.clone()));
         self.elements.list_index(create).map(|it| &it.0)
     }
 }
@@ -147,15 +149,15 @@ fn overwrite(editor: &mut Editor<'_>, text: &Text, settings: &CommandSettings) {
     }
     if text.member_count_max() >= INDEXED_MEMBERS_MIN {
         let document = Document { elements: editor.read(), settings };
-        document.index().inspect(|index| index.update_names(&document));
+        document.document_index().inspect(|index| index.update_names(&document));
     }
 }
 
 /// Lets the store report its changes to an index.
 #[derive(Debug)]
-struct DocumentIndex(Index);
+struct StoredIndex(DocumentIndex);
 
-impl ListIndex for DocumentIndex {
+impl ListIndex for StoredIndex {
     fn replace(&mut self, index: usize) {
         self.0.replace(index, &[]);
     }

@@ -23,6 +23,10 @@ use crate::tree::Tree;
 pub(crate) const NAME_BYTES_MAX: usize = 16 << 10;
 /// No count below this is worth rebuilding the index for.
 const SLACK: usize = 256;
+/// Building the index takes about as long for each element as for this many names.
+const NAMES_PER_ELEMENT: usize = 16;
+/// After more shifts than this, all positions are updated.
+const SHIFTS_MAX: usize = 64;
 /// The position of an element that has been removed.
 const REMOVED: u32 = u32::MAX;
 
@@ -30,7 +34,7 @@ const REMOVED: u32 = u32::MAX;
 pub(crate) struct Candidates {
     /// Ascending positions in the list.
     pub(crate) pieces: SmallVec<[usize; 4]>,
-    /// How many entries had the name's hash, also in other objects.
+    /// How many entries were compared.
     pub(crate) entry_count: usize,
 }
 
@@ -43,8 +47,9 @@ pub(super) struct Names {
     elements: Vec<Element>,
     /// The ids of the elements that must be read again.
     changed: Vec<u32>,
-    /// From this position on, [`Element::position`] is outdated.
-    first_moved: usize,
+    /// Each position from which the elements have moved, and the distance. Updating all positions
+    /// for each insertion and removal would take linear time.
+    shifts: Vec<(u32, i32)>,
     name_count: usize,
     reach_max: usize,
     table: Arc<Mutex<Table>>,
@@ -52,7 +57,9 @@ pub(super) struct Names {
 
 #[derive(Clone, Copy, Default, Debug)]
 struct Element {
+    /// Its position after the first `shift_count` shifts.
     position: u32,
+    shift_count: u8,
     /// The mode at its start when it was read; `None` if it has changed since.
     mode: Option<Mode>,
     /// How many later pieces were read for its last name.
@@ -69,21 +76,27 @@ impl Names {
         let ids: Vec<u32> = (0..count as u32).collect();
         let mut names = Self {
             changed: ids.clone(),
+            elements: ids
+                .iter()
+                .map(|&position| Element { position, ..Element::default() })
+                .collect(),
             ids,
-            elements: vec![Element::default(); count],
-            first_moved: 0,
+            shifts: Vec::new(),
             name_count: 0,
             reach_max: 0,
-            table: Arc::new(Mutex::new(Table::new(&[], charge.another()))),
+            table: Arc::new(Mutex::new(Table::new(&[], 0, charge.another()))),
         };
         let entries = names.read_changed(list);
-        *lock(&names.table) = Table::new(&entries, charge);
+        *lock(&names.table) = Table::new(&entries, names.build_cost(), charge);
         Some(names)
     }
 
     /// Reads the changed pieces. Returns false if the index must be built again instead.
     pub(super) fn update(&mut self, list: &dyn List) -> bool {
         debug_assert_eq!(self.ids.len(), list.element_count(), "the index has missed a change");
+        if self.shifts.len() > SHIFTS_MAX {
+            self.update_positions();
+        }
         if self.changed.is_empty() {
             return true;
         }
@@ -91,34 +104,34 @@ impl Names {
             return false;
         }
         let (entries, mut table) = (self.read_changed(list), lock(&self.table));
-        let has_much_garbage = table.len() > 2 * self.name_count + SLACK;
-        if has_much_garbage || table.is_full() || entries.len() > self.name_count / 8 + SLACK {
-            return false;
-        }
         for entry in entries {
             table.insert(entry);
         }
-        true
+        !table.is_full() && table.len() <= 2 * self.build_cost()
     }
 
-    /// The index must be current.
-    pub(super) fn find(&self, name: &[u8], within: Range<usize>) -> Candidates {
-        let mut found = Candidates { pieces: SmallVec::new(), entry_count: 0 };
-        for id in lock(&self.table).find(hash_name(name)) {
-            // Another version of the document may have added the id.
-            let position = self.elements.get(id).map(|it| it.position as usize);
-            found.pieces.extend(position.filter(|it| within.contains(it)));
-            found.entry_count += 1;
-        }
-        found.pieces.sort_unstable();
-        found
+    /// `None` if that would compare more than `entry_count_max` entries, as it does when many
+    /// objects have the same names. The index must be current.
+    pub(super) fn find(
+        &self,
+        name: &[u8],
+        within: Range<usize>,
+        entry_count_max: usize,
+    ) -> Option<Candidates> {
+        let (table, hash) = (lock(&self.table), hash_name(name));
+        let entry_count = Some(table.bucket_len(hash)).filter(|it| *it <= entry_count_max)?;
+        let positions = table.find(hash).filter_map(|id| self.position(id));
+        let mut pieces: SmallVec<_> = positions.filter(|it| within.contains(it)).collect();
+        pieces.sort_unstable();
+        Some(Candidates { pieces, entry_count })
     }
 
     pub(super) fn insert(&mut self, position: usize) {
         self.ids.insert(position, self.elements.len() as u32);
         self.changed.push(self.elements.len() as u32);
-        self.elements.push(Element::default());
-        self.first_moved = self.first_moved.min(position);
+        self.shift(position, 1);
+        let (position_now, shift_count) = (position as u32, self.shifts.len() as u8);
+        self.elements.push(Element { position: position_now, shift_count, ..Element::default() });
         self.mark_changed(position);
     }
 
@@ -128,7 +141,7 @@ impl Names {
             self.name_count -= element.name_count as usize;
             element.position = REMOVED;
         }
-        self.first_moved = self.first_moved.min(positions.start);
+        self.shift(positions.end, -(positions.len() as i32));
         self.mark_changed(positions.start);
     }
 
@@ -155,12 +168,44 @@ impl Names {
         }
     }
 
+    /// In names. The table has room for as many surplus entries, so that they pay for a rebuild.
+    fn build_cost(&self) -> usize {
+        self.name_count + NAMES_PER_ELEMENT * self.ids.len()
+    }
+
+    fn shift(&mut self, from: usize, distance: i32) {
+        if self.shifts.len() <= SHIFTS_MAX {
+            self.shifts.push((from as u32, distance));
+        }
+    }
+
+    /// `None` if the element has been removed, or belongs to another version of the document.
+    fn position(&self, id: usize) -> Option<usize> {
+        let element = self.elements.get(id).filter(|it| it.position != REMOVED)?;
+        let later = self.shifts[element.shift_count.into()..].iter();
+        let shifted = |at: u32, &(from, distance): &(u32, i32)| {
+            at.wrapping_add_signed(if at >= from { distance } else { 0 })
+        };
+        Some(later.fold(element.position, shifted) as usize)
+    }
+
+    fn update_positions(&mut self) {
+        self.shifts.clear();
+        for (position, id) in (0..).zip(&self.ids) {
+            let element = &mut self.elements[*id as usize];
+            (element.position, element.shift_count) = (position, 0);
+        }
+    }
+
     /// Returns the entries that the table may lack.
     fn read_changed(&mut self, list: &dyn List) -> Vec<Entry> {
         let (tree, mut texts) = (Tree::new(list), ReadAhead::new(list));
         let (mut traversal, piece_count) = (tree.traverse(), tree.totals.elements(0));
         let (mut entries, mut hashes, mut unvisited) = (Vec::new(), Vec::new(), 0);
-        for first in self.take_changed_positions() {
+        let changed = std::mem::take(&mut self.changed).into_iter();
+        let mut positions: Vec<_> = changed.filter_map(|id| self.position(id as usize)).collect();
+        positions.sort_unstable();
+        for first in positions {
             if first >= piece_count {
                 // A node has no names.
                 self.set_names(first, Mode::OutsideString, 0, &[], &mut entries);
@@ -181,20 +226,6 @@ impl Names {
             }
         }
         entries
-    }
-
-    /// Ascending. Also updates the positions of all elements.
-    fn take_changed_positions(&mut self) -> Vec<usize> {
-        let first_moved = std::mem::replace(&mut self.first_moved, usize::MAX);
-        for (position, id) in self.ids.iter().enumerate().skip(first_moved) {
-            self.elements[*id as usize].position = position as u32;
-        }
-        let changed = std::mem::take(&mut self.changed).into_iter();
-        let positions = changed.map(|id| self.elements[id as usize].position);
-        let mut positions: Vec<_> =
-            positions.filter(|it| *it != REMOVED).map(|it| it as usize).collect();
-        positions.sort_unstable();
-        positions
     }
 
     /// Appends the entries of the names, except for those with which the element began before.

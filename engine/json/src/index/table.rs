@@ -11,6 +11,8 @@ pub(super) const ID_COUNT: usize = 1 << ID_BITS;
 /// With fingerprints of 12 bits, a bucket of this length has a false match in 2 % of lookups.
 const NEW_BUCKET_ENTRIES: usize = 64;
 const MEAN_BUCKET_ENTRIES_MAX: usize = 3 * NEW_BUCKET_ENTRIES;
+/// Only equal names make a bucket longer.
+const SEARCHED_ENTRIES_MAX: usize = 2 * MEAN_BUCKET_ENTRIES_MAX;
 
 #[derive(Debug)]
 pub(super) struct Table {
@@ -27,8 +29,9 @@ pub(super) struct Entry {
 }
 
 impl Table {
-    pub(super) fn new(entries: &[Entry], mut charge: Charge) -> Self {
-        let mut lengths = vec![0; 1 + entries.len() / NEW_BUCKET_ENTRIES];
+    /// It is full at about three times `capacity`.
+    pub(super) fn new(entries: &[Entry], capacity: usize, mut charge: Charge) -> Self {
+        let mut lengths = vec![0; 1 + capacity / NEW_BUCKET_ENTRIES];
         let count = lengths.len();
         for entry in entries {
             lengths[bucket_of(entry.hash, count)] += 1;
@@ -49,11 +52,11 @@ impl Table {
         self.len > self.buckets.len() * MEAN_BUCKET_ENTRIES_MAX
     }
 
-    /// Does nothing if the entry exists.
+    /// Does nothing if the entry is among the latest of its bucket.
     pub(super) fn insert(&mut self, entry: Entry) {
         let index = bucket_of(entry.hash, self.buckets.len());
         let bucket = &mut self.buckets[index];
-        if bucket.contains(&entry.pack()) {
+        if bucket[bucket.len().saturating_sub(SEARCHED_ENTRIES_MAX)..].contains(&entry.pack()) {
             return;
         }
         if bucket.len() == bucket.capacity() {
@@ -62,6 +65,10 @@ impl Table {
         }
         bucket.push(entry.pack());
         self.len += 1;
+    }
+
+    pub(super) fn bucket_len(&self, hash: u32) -> usize {
+        self.buckets[bucket_of(hash, self.buckets.len())].len()
     }
 
     /// The ids that may have this hash.

@@ -76,7 +76,6 @@ impl<'a> Evaluator<'_, 'a> {
         let mut root_matches = Vec::new();
         for query in root_queries {
             let matches = self.with(&root_matches).collect(query, start, usize::MAX)?;
-            self.budget.keep(size_of_val(&matches[..]))?;
             root_matches.push(matches);
         }
         self.with(&root_matches).collect(segments, start, count_max)
@@ -95,7 +94,9 @@ impl<'a> Evaluator<'_, 'a> {
         let mut matches = Matches::new();
         match self.visit(start, segments, &mut Sink::Collect { matches: &mut matches, count_max }) {
             Err(Stop::Failed(error)) => Err(error),
-            Ok(()) | Err(Stop::Enough) => Ok(matches),
+            Ok(()) | Err(Stop::Enough) => {
+                self.budget.keep(size_of_val(&matches[..])).map(|()| matches)
+            }
         }
     }
 
@@ -190,7 +191,10 @@ impl<'a> Evaluator<'_, 'a> {
                 self.for_each_child(parent, |this, it| this.visit(it, rest, sink))
             }
             Selector::Filter(condition) => self.for_each_child(parent, |this, child| {
-                if this.test(condition, child)? { this.visit(child, rest, sink) } else { Ok(()) }
+                let kept_bytes = this.budget.kept_bytes;
+                let is_match = this.test(condition, child)?;
+                this.budget.kept_bytes = kept_bytes;
+                if is_match { this.visit(child, rest, sink) } else { Ok(()) }
             }),
             Selector::Union(_) if !parent.has_children() => Ok(()),
             Selector::Union(selectors) => self.union(parent, selectors, rest, sink),

@@ -10,24 +10,27 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::model::{Model, capacities, join, models, parse, strings, to_list};
+use super::paths::path;
 use super::reading::check;
 use crate::scan::Scanner;
 use crate::split::Capacity;
 use crate::summary::Summary;
 use crate::tree::pack_root;
-use crate::{Budget, Edits, Index, List, ListMut, Overlay, Patch, Pointer, RemovalOrder, Value};
+use crate::{
+    Budget, DocumentIndex, Edits, List, ListMut, Overlay, Patch, Pointer, RemovalOrder, Value,
+};
 
 /// A list with an index, as the store has it.
 #[derive(Clone)]
 pub(super) struct Indexed {
     pub(super) elements: Vec<Vec<u8>>,
-    index: Index,
+    index: DocumentIndex,
     reads: Cell<usize>,
 }
 
 impl Indexed {
     pub(super) fn new(elements: Vec<Vec<u8>>) -> Self {
-        Self { elements, index: Index::new(None), reads: Cell::new(0) }
+        Self { elements, index: DocumentIndex::new(None), reads: Cell::new(0) }
     }
 
     /// Changes as few elements as possible, as a `COPY` onto a similar document does.
@@ -56,7 +59,7 @@ impl List for Indexed {
         self.elements.element(index)
     }
 
-    fn index(&self) -> Option<&Index> {
+    fn document_index(&self) -> Option<&DocumentIndex> {
         Some(&self.index)
     }
 }
@@ -176,6 +179,29 @@ fn a_member_of_any_shape_is_found_with_few_reads_while_others_come_and_go() {
 }
 
 #[test]
+fn new_names_in_a_small_part_of_a_document_rarely_cause_a_rebuild() {
+    let text = format!(r#"[0,{},"{}"]"#, wide_object(300, 8, 0), "x".repeat(1 << 20));
+    let mut list = Indexed::new(to_list(&text, Capacity::DEFAULT));
+    let mut rebuilds = 0;
+    for step in 0..20 {
+        let (root, mut edits) = (Value::root(&list), Edits::new(&list, usize::MAX));
+        assert!(root.element(1).unwrap().member("00000290").is_some());
+        rebuilds += usize::from(list.reads.take() > 1000);
+        edits.replace(root.element(0).unwrap(), parse(&wide_object(500, 4 + step, 0)).root());
+        edits.finish().unwrap().apply(&mut list);
+    }
+    assert_eq!(rebuilds, 1);
+}
+
+#[test]
+fn many_objects_with_the_same_names_cost_no_more_than_a_scan() {
+    let text = format!("[{}]", vec![wide_object(8, 1, 30); 1000].join(","));
+    let list = Indexed::new(to_list(&text, Capacity { piece_bytes: 60, node_children: 40 }));
+    let matches = path("$.*['5']").select(Value::root(&list), &mut Budget::below_maximum(25_000));
+    assert_eq!(matches.map(|it| it.len()), Ok(1000));
+}
+
+#[test]
 fn a_name_that_is_too_long_for_the_index_is_found() {
     for name_bytes in [16_382, 16_383, 40_000] {
         let list = Indexed::new(to_list(&wide_object(4, name_bytes, 0), Capacity::DEFAULT));
@@ -213,7 +239,7 @@ fn a_long_string_is_read_once_for_its_length() {
 fn an_index_takes_under_six_bytes_for_a_name_until_it_is_dropped() {
     let (total, count) = (Arc::new(AtomicUsize::new(0)), 20_000);
     let list = to_list(&wide_object(count, 8, 4), Capacity::DEFAULT);
-    let index = Index::new(Some(total.clone()));
+    let index = DocumentIndex::new(Some(total.clone()));
     index.update_names(&list);
     let bytes = total.load(Relaxed);
     assert!((4 * count..6 * count).contains(&bytes), "{bytes}");

@@ -59,9 +59,11 @@ fn a_longer_time_limit_allows_more_work_but_a_shorter_one_no_less() {
 fn intermediate_results_are_limited_however_long_a_command_may_take() {
     let mut budget = Budget::for_time(Duration::from_mins(1));
     budget.keep(511 << 20).unwrap();
-    let document = parse(&array("0", 30_000));
-    let result = path("$[?$[*]]").first(document.root(), &mut budget);
-    assert_eq!(result.err(), Some(WorkError::TooMuchMemory));
+    // Each query has about 0.7 MiB of matches.
+    let document = parse(&array(&array("0", 15_000), 2));
+    let mut find = |text| path(text).select(document.root(), &mut budget).err();
+    assert_eq!([find("$[?@.*==1]"), find("$[?@.*==1]")], [None; 2]);
+    assert_eq!(find("$[?@.*==@.*]"), Some(WorkError::TooMuchMemory));
 }
 
 #[test]
