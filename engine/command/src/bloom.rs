@@ -1,6 +1,7 @@
 //! Scalable Bloom filters. A filter cannot be rehashed, so it sets the same bits as in Redis.
 
 mod arguments;
+mod changed_blocks;
 mod chunks;
 mod filter;
 mod hashing;
@@ -110,10 +111,13 @@ fn add_items(call: &mut Call<'_, '_, '_>, insertion: Insertion) -> Result<usize,
     let Call { args, key, ref mut keyspace, ref mut reply } = *call;
     let changed_bytes_max = keyspace.free_bytes().max(CHANGED_BYTES_ALWAYS_ALLOWED);
     keyspace.alter_of_type(key, Bloom, |editor| {
-        let mut filter = open_or_create(editor.read(), insertion.parameters)?;
-        filter.check_item_count(args.len() - insertion.first_item)?;
+        let mut filter = open_or_create(editor.read(), insertion.parameters, key.hash)?;
+        let (items, item_count) =
+            (|| args.iter().skip(insertion.first_item), args.len() - insertion.first_item);
+        filter.check_item_count(item_count)?;
+        filter.check_changed_bytes(items(), item_count, changed_bytes_max)?;
         let mut count = 0;
-        for item in args.iter().skip(insertion.first_item) {
+        for item in items() {
             let outcome = filter.add(item);
             match outcome {
                 Err(error @ (Bad::Full | Bad::NoNextLayer)) => reply.error(&error.to_string()),
@@ -132,10 +136,14 @@ fn add_items(call: &mut Call<'_, '_, '_>, insertion: Insertion) -> Result<usize,
     })?
 }
 
-fn open_or_create(stored: Collection<'_>, new: Option<Parameters>) -> Result<Filter<'_>, Bad> {
+fn open_or_create(
+    stored: Collection<'_>,
+    new: Option<Parameters>,
+    seed: u64,
+) -> Result<Filter<'_>, Bad> {
     match new {
-        Some(parameters) if stored.is_empty() => Ok(Filter::new(parameters.to_header()?)),
-        _ => Ok(Filter::open(stored, header_of(stored)?)),
+        Some(parameters) if stored.is_empty() => Ok(Filter::new(parameters.to_header()?, seed)),
+        _ => Ok(Filter::open(stored, header_of(stored)?, seed)),
     }
 }
 
@@ -150,7 +158,7 @@ fn exists(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let items = call.args.iter().skip(2);
     match call.keyspace.collection_of_type(call.key, Bloom) {
         Ok(stored) if !stored.is_empty() => {
-            let mut filter = Filter::open(stored, header_of(stored)?);
+            let mut filter = Filter::open(stored, header_of(stored)?, call.key.hash);
             filter.check_item_count(call.args.len() - 2)?;
             for item in items {
                 call.reply.boolean(filter.contains(item)?);

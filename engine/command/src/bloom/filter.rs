@@ -1,16 +1,20 @@
 //! Tests and adds items. Changes are buffered until the command ends, so that each block is written
 //! once, and a command that exceeds a limit changes nothing.
 
-use piccolo_rdb::bloom::Header;
+use piccolo_rdb::bloom::{HASHES_MAX, Header};
 use piccolo_store::collection::{Collection, CollectionType, Editor};
 
+use super::changed_blocks::{BlockSet, ChangedBlocks};
 use super::hashing::ItemHash;
-use super::layout::{self, ChangedBlocks};
+use super::layout::{self, BLOCK_BYTES};
 use super::{Bad, sizing};
 
 /// The maximum number of bits that a command tests or sets. The length of the command is no bound,
 /// since a filter can have a thousand layers of a thousand hashes.
 const PROBES_MAX: usize = if cfg!(test) { 1 << 16 } else { 1 << 26 };
+
+/// A layer that has this many of an item's bits probably has the item, so that all are needed.
+const PROBES_BEFORE_PREFETCH: usize = 3;
 
 /// A filter during one command.
 pub(super) struct Filter<'a> {
@@ -20,7 +24,6 @@ pub(super) struct Filter<'a> {
 }
 
 /// What a command has yet to store.
-#[derive(Default)]
 pub(super) struct Changes {
     /// It counts the added items already.
     header: Header,
@@ -31,13 +34,17 @@ pub(super) struct Changes {
 
 impl<'a> Filter<'a> {
     /// A filter that is not stored yet.
-    pub(super) fn new(header: Header) -> Self {
-        let changes = Changes { header, has_new_layer: true, ..Changes::default() };
-        Self { stored: Collection::empty_of_type(CollectionType::Bloom), changes, probes: 0 }
+    pub(super) fn new(header: Header, seed: u64) -> Self {
+        let mut filter = Self::open(Collection::empty_of_type(CollectionType::Bloom), header, seed);
+        filter.changes.has_new_layer = true;
+        filter
     }
 
-    pub(super) fn open(stored: Collection<'a>, header: Header) -> Self {
-        Self { stored, changes: Changes { header, ..Changes::default() }, probes: 0 }
+    /// `seed` is any number that clients do not know. No result depends on it.
+    pub(super) fn open(stored: Collection<'a>, header: Header, seed: u64) -> Self {
+        let blocks = ChangedBlocks::new(seed);
+        let changes = Changes { header, has_new_layer: false, added_items: 0, blocks };
+        Self { stored, changes, probes: 0 }
     }
 
     /// Refuses at once as many items as could not be added: each takes a probe in every layer, and
@@ -47,25 +54,42 @@ impl<'a> Filter<'a> {
         check_probes(count * (layers.len() + layers.last().map_or(0, |it| it.hashes as usize)))
     }
 
+    /// Refuses `count` items that would change blocks of more than `bytes_max`, without copying any.
+    pub(super) fn check_changed_bytes<'i>(
+        &self,
+        items: impl Iterator<Item = &'i [u8]>,
+        count: usize,
+        bytes_max: usize,
+    ) -> Result<(), Bad> {
+        if count * HASHES_MAX as usize * BLOCK_BYTES <= bytes_max
+            || changed_bytes_bound(self.changes.header.clone(), count as u64) <= bytes_max as u64
+        {
+            return Ok(());
+        }
+        let mut trial = Self::open(self.stored, self.changes.header.clone(), 0);
+        let mut changed = BlockSet::default();
+        for item in items {
+            // Adding the items reports the other errors.
+            let Ok(bits) = trial.count_if_new(item) else { break };
+            for bit in bits.into_iter().flatten() {
+                changed.add_if(bit, || !self.changes.blocks.has_bit(self.stored, bit));
+            }
+            if changed.bytes() > bytes_max {
+                return Err(Bad::TooManyChangedBlocks);
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn contains(&mut self, item: &[u8]) -> Result<bool, Bad> {
         self.contains_hash(ItemHash::new(item, &self.changes.header))
     }
 
     /// Adds an item, unless the filter seems to have it. Returns whether it did.
     pub(super) fn add(&mut self, item: &[u8]) -> Result<bool, Bad> {
-        let hash = ItemHash::new(item, &self.changes.header);
-        if self.contains_hash(hash)? {
-            return Ok(false);
-        }
-        let Changes { header, has_new_layer, added_items, blocks } = &mut self.changes;
-        *has_new_layer |= sizing::grow_if_full(header)?;
-        let end = header.bitmap_bytes();
-        let layer = header.layers.last_mut().expect("a valid header has a layer");
-        hash.bits(layer, end - layer.bytes).for_each(|bit| blocks.set_bit(self.stored, bit));
-        self.probes += layer.hashes as usize;
-        layer.items += 1;
-        header.items += 1;
-        *added_items += 1;
+        let Some(bits) = self.count_if_new(item)? else { return Ok(false) };
+        prefetch_bits(self.stored, bits.clone());
+        bits.for_each(|bit| self.changes.blocks.set_bit(self.stored, bit));
         Ok(true)
     }
 
@@ -77,6 +101,26 @@ impl<'a> Filter<'a> {
         self.changes
     }
 
+    /// Counts an item, unless the filter seems to have it. Returns the bits that are to be set.
+    fn count_if_new(
+        &mut self,
+        item: &[u8],
+    ) -> Result<Option<impl Iterator<Item = u64> + Clone + use<>>, Bad> {
+        let hash = ItemHash::new(item, &self.changes.header);
+        if self.contains_hash(hash)? {
+            return Ok(None);
+        }
+        let Changes { header, has_new_layer, added_items, .. } = &mut self.changes;
+        *has_new_layer |= sizing::grow_if_full(header)?;
+        let end = header.bitmap_bytes();
+        let layer = header.layers.last_mut().expect("a valid header has a layer");
+        self.probes += layer.hashes as usize;
+        layer.items += 1;
+        header.items += 1;
+        *added_items += 1;
+        Ok(Some(hash.bits(layer, end - layer.bytes)))
+    }
+
     fn contains_hash(&mut self, hash: ItemHash) -> Result<bool, Bad> {
         check_probes(self.probes)?;
         let Changes { header, blocks, .. } = &self.changes;
@@ -84,10 +128,15 @@ impl<'a> Filter<'a> {
         // The later layers have most of the items.
         Ok(header.layers.iter().rev().any(|layer| {
             offset -= layer.bytes;
-            hash.bits(layer, offset).all(|bit| {
+            let mut bits = hash.bits(layer, offset);
+            let mut has_bit = |bit| {
                 self.probes += 1;
                 blocks.has_bit(self.stored, bit)
-            })
+            };
+            bits.by_ref().take(PROBES_BEFORE_PREFETCH).all(&mut has_bit) && {
+                prefetch_bits(self.stored, bits.clone());
+                bits.all(has_bit)
+            }
         }))
     }
 }
@@ -101,6 +150,23 @@ impl Changes {
         }
         self.blocks.write(editor);
     }
+}
+
+/// An upper bound on the size of the blocks that `count` new items change.
+fn changed_bytes_bound(mut header: Header, mut count: u64) -> u64 {
+    let mut bytes = 0;
+    while count > 0 && sizing::grow_if_full(&mut header).is_ok() {
+        let layer = header.layers.last_mut().expect("a valid header has a layer");
+        let (added, block) = (count.min(layer.capacity - layer.items), BLOCK_BYTES as u64);
+        bytes += (added * u64::from(layer.hashes) * block).min(layer.bytes + 2 * block);
+        layer.items += added;
+        count -= added;
+    }
+    bytes
+}
+
+fn prefetch_bits(stored: Collection<'_>, bits: impl Iterator<Item = u64>) {
+    layout::prefetch_blocks(stored, bits.map(|bit| layout::locate(bit / 8).0));
 }
 
 fn check_probes(count: usize) -> Result<(), Bad> {

@@ -26,9 +26,40 @@ impl ItemHash {
     }
 
     /// The item's bits in the bitmap, for the layer that starts at the byte `offset`.
-    pub(super) fn bits(self, layer: &Layer, offset: u64) -> impl Iterator<Item = u64> + use<> {
+    pub(super) fn bits(
+        self,
+        layer: &Layer,
+        offset: u64,
+    ) -> impl Iterator<Item = u64> + Clone + use<> {
         let size = layer.bits_in_use();
         let hash = move |index| self.first.wrapping_add(self.step.wrapping_mul(index));
-        (0..u64::from(layer.hashes)).map(move |index| 8 * offset + hash(index) % size)
+        let reciprocal = u64::MAX / size;
+        (0..u64::from(layer.hashes))
+            .map(move |index| 8 * offset + remainder(hash(index), size, reciprocal))
+    }
+}
+
+/// `number % divisor` by Barrett reduction. Many CPUs take over 30 times as long to divide.
+#[inline]
+fn remainder(number: u64, divisor: u64, reciprocal: u64) -> u64 {
+    // It is the quotient, or one less.
+    let quotient = ((u128::from(number) * u128::from(reciprocal)) >> u64::BITS) as u64;
+    let rest = number - quotient * divisor;
+    if rest < divisor { rest } else { rest - divisor }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn the_remainder_is_that_of_a_division(number: u64, divisor: u64, shift in 0..64_u32) {
+            let divisor = (divisor >> shift).max(1);
+            for number in [number, u64::MAX, number - number % divisor, divisor - 1] {
+                let remainder = super::remainder(number, divisor, u64::MAX / divisor);
+                prop_assert_eq!(remainder, number % divisor);
+            }
+        }
     }
 }

@@ -8,22 +8,24 @@
 //!
 //! A block is stored without its trailing zero bytes, and not at all if it has no others. Bit 0 is
 //! the least significant of its byte. So an empty filter of any size is one field, and adding an
-//! item replicates a counter and at most one block for each hash.
+//! item changes a counter and at most one block for each hash.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::Range;
 
 use piccolo_rdb::bloom::Header;
 use piccolo_store::collection::{Collection, Editor, Element};
+use smallvec::SmallVec;
 
 const HEADER_NAME: &[u8] = &[0];
 const ADDED_ITEMS_NAME: &[u8] = &[0, 0];
 
-/// Larger blocks replicate more bytes for each bit. Smaller ones spend more memory on their names.
-const BLOCK_BYTES: usize = 128;
+/// Larger blocks copy more bytes for each bit. Smaller ones spend more memory on their names.
+pub(super) const BLOCK_BYTES: usize = 128;
 
-type Block = [u8; BLOCK_BYTES];
+/// A smaller filter is likely to be in the CPU's cache.
+const PREFETCHED_FILTER_BYTES_MIN: usize = if cfg!(test) { 0 } else { 512 << 10 };
+
+pub(super) type Block = [u8; BLOCK_BYTES];
 
 /// Decodes the elements of a stored Bloom filter one at a time. In the order of their names, the
 /// header is complete before the first block, and the offsets of the blocks ascend.
@@ -48,41 +50,6 @@ impl BloomDecoder {
     /// The validated header; `None` if it is missing or corrupt.
     pub fn header(&self) -> Option<Header> {
         decode_header(&self.header, self.added_items)
-    }
-}
-
-/// Copies of the blocks in which a command has set bits, by their numbers.
-#[derive(Default)]
-pub(super) struct ChangedBlocks(BTreeMap<u32, Block>);
-
-impl ChangedBlocks {
-    pub(super) fn has_bit(&self, stored: Collection<'_>, bit: u64) -> bool {
-        let (number, index) = locate(bit / 8);
-        let block = self.0.get(&number).map_or_else(|| read_block(stored, number), |it| &it[..]);
-        block.get(index).is_some_and(|byte| byte & mask(bit) != 0)
-    }
-
-    pub(super) fn set_bit(&mut self, stored: Collection<'_>, bit: u64) {
-        let (number, index) = locate(bit / 8);
-        match self.0.entry(number) {
-            Entry::Occupied(changed) => changed.into_mut()[index] |= mask(bit),
-            Entry::Vacant(unchanged) => {
-                let block = padded(read_block(stored, number));
-                if block[index] & mask(bit) == 0 {
-                    unchanged.insert(block)[index] |= mask(bit);
-                }
-            }
-        }
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.0.len() * BLOCK_BYTES
-    }
-
-    pub(super) fn write(self, editor: &mut Editor<'_>) {
-        for (number, block) in self.0 {
-            write_block(editor, number, &block);
-        }
     }
 }
 
@@ -123,6 +90,15 @@ pub(crate) fn write_bitmap(editor: &mut Editor<'_>, offset: u64, mut bytes: &[u8
     }
 }
 
+/// Overlaps the cache misses of reading these blocks.
+#[inline]
+pub(super) fn prefetch_blocks(stored: Collection<'_>, numbers: impl Iterator<Item = u32>) {
+    if stored.bytes() >= PREFETCHED_FILTER_BYTES_MIN {
+        let names: SmallVec<[_; 32]> = numbers.take(32).map(u32::to_be_bytes).collect();
+        Collection::prefetch_all(names.iter().map(|name| (stored, Some(&name[..]))));
+    }
+}
+
 fn decode_header(encoded: &[u8], added_items: u64) -> Option<Header> {
     let mut header = Header::decode(encoded).filter(|it| it.validate().is_ok())?;
     header.items += i64::try_from(added_items).ok()? as u64;
@@ -144,11 +120,11 @@ fn decode_block(element: Element<'_>) -> Option<(u64, &[u8])> {
 }
 
 /// The number of the block with the byte at `offset`, and the byte's index in it.
-fn locate(offset: u64) -> (u32, usize) {
+pub(super) fn locate(offset: u64) -> (u32, usize) {
     ((offset / BLOCK_BYTES as u64) as u32, offset as usize % BLOCK_BYTES)
 }
 
-fn mask(bit: u64) -> u8 {
+pub(super) fn mask(bit: u64) -> u8 {
     1 << (bit % 8)
 }
 
@@ -162,18 +138,18 @@ fn block_parts(mut range: Range<u64>) -> impl Iterator<Item = (u32, Range<usize>
     })
 }
 
-fn read_block(stored: Collection<'_>, number: u32) -> &[u8] {
+pub(super) fn read_block(stored: Collection<'_>, number: u32) -> &[u8] {
     stored.get(&number.to_be_bytes()).unwrap_or_default()
 }
 
-fn write_block(editor: &mut Editor<'_>, number: u32, block: &Block) {
+pub(super) fn write_block(editor: &mut Editor<'_>, number: u32, block: &Block) {
     match block.iter().rposition(|byte| *byte != 0) {
         Some(last) => editor.set(&number.to_be_bytes(), &block[..=last]),
         None => editor.remove(&number.to_be_bytes()),
     };
 }
 
-fn padded(bytes: &[u8]) -> Block {
+pub(super) fn padded(bytes: &[u8]) -> Block {
     let (mut block, length) = ([0; BLOCK_BYTES], bytes.len().min(BLOCK_BYTES));
     block[..length].copy_from_slice(&bytes[..length]);
     block

@@ -215,6 +215,37 @@ fn a_write_replicates_only_changed_blocks_and_each_once() {
 }
 
 #[test]
+fn an_item_replicates_a_few_bytes_for_each_bit_in_a_filter_of_any_size() {
+    for capacity in [3000, 1_000_000, 1_000_000_000] {
+        let mut slot = slot();
+        slot.changes.allows_release_0_6 = true;
+        slot.run(&format!("BF.RESERVE f 0.01 {capacity}"));
+        with_items(&mut slot, "BF.MADD f", 900);
+        slot.changes.clear();
+        assert_eq!(slot.run("BF.ADD f new"), ":1");
+        assert!(slot.changes.records.len() <= 120, "{capacity}: {}", slot.changes.records.len());
+    }
+}
+
+#[test]
+fn too_many_changed_blocks_are_refused_before_any_is_copied() {
+    let mut slot = slot();
+    slot.run("BF.RESERVE f 0.01 100000000");
+    with_items(&mut slot, "BF.MADD f", 100);
+    let names: Vec<_> = (0..200).map(|it| it.to_string()).collect();
+    read(&mut slot, |stored| {
+        let filter = Filter::open(stored, header_of(stored).unwrap(), 0);
+        let check = |numbers: &mut dyn Iterator<Item = usize>, items_max: usize| {
+            let items = numbers.take(5000).map(|it| names[it].as_bytes());
+            filter.check_changed_bytes(items, 5000, items_max * 8 * 128)
+        };
+        assert_eq!(check(&mut (0..200), 99), Err(Bad::TooManyChangedBlocks));
+        // Items that are present or repeated change nothing more.
+        assert_eq!(check(&mut (0..200).cycle(), 100), Ok(()));
+    });
+}
+
+#[test]
 fn chunks_shrink_with_the_value_limit_in_whole_kibibytes() {
     let mut slot = slot();
     slot.run("BF.RESERVE f 0.01 10000");
