@@ -54,7 +54,7 @@ impl<'a> Filter<'a> {
         check_probes(count * (layers.len() + layers.last().map_or(0, |it| it.hashes as usize)))
     }
 
-    /// Refuses `count` items that would change blocks of more than `bytes_max`, without copying any.
+    /// Refuses `count` items that would change over `bytes_max` of blocks, without copying any.
     pub(super) fn check_changed_bytes<'i>(
         &self,
         items: impl Iterator<Item = &'i [u8]>,

@@ -135,7 +135,7 @@ impl Random {
             CollectionType::Json => stored.at(index).map(|it| it.name),
             _ => stored.get(name),
         };
-        let mut new = old.unwrap_or(&[0; 40]).to_vec();
+        let mut new = old.filter(|it| !it.is_empty()).unwrap_or(&[0; 40]).to_vec();
         let at = self.below(new.len());
         new.splice(at..at + self.below(2), [self.below(256) as u8]);
         match (kind, self.below(12)) {
