@@ -1,7 +1,7 @@
 //! Redis' `rename-command`. Only calls of clients and scripts are translated, so the rest of a node
 //! knows each command by its original name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_resp::Args;
 
@@ -15,6 +15,8 @@ pub struct CommandNames {
     /// The original name for each new one, both in lower case.
     originals: BTreeMap<Vec<u8>, String>,
     unchanged: User,
+    /// The renamed commands that no ACL rule denies, such as AUTH.
+    renamed_without_rule: BTreeSet<&'static str>,
 }
 
 /// Why a command cannot be renamed. The messages do not quote the new name, which is a secret.
@@ -24,13 +26,15 @@ pub enum RenameError {
     NoSuchCommand,
     #[error("a command has the new name already: choose another")]
     NameInUse,
-    #[error("this command cannot be disabled or renamed: remove the directive")]
-    NeededForLogin,
 }
 
 impl Default for CommandNames {
     fn default() -> Self {
-        Self { originals: BTreeMap::new(), unchanged: User::initial_default() }
+        Self {
+            originals: BTreeMap::new(),
+            unchanged: User::initial_default(),
+            renamed_without_rule: BTreeSet::new(),
+        }
     }
 }
 
@@ -42,19 +46,13 @@ impl CommandNames {
     /// Either name is wrong.
     pub fn rename(&mut self, name: &str, new_name: &str) -> Result<(), RenameError> {
         let name = name.to_ascii_lowercase();
-        if find(name.as_bytes()).is_some_and(|it| it.flags.contains(Flags::NO_AUTH)) {
-            return Err(RenameError::NeededForLogin);
-        }
         let exists =
             self.find(name.as_bytes()).is_some() || missing::is_unsupported(name.as_bytes());
         if !new_name.is_empty() && (!exists || name.contains('|')) {
             return Err(RenameError::NoSuchCommand);
         }
         let original = self.originals.remove(name.as_bytes()).unwrap_or(name);
-        let rule = format!("-{original}");
-        let rules = std::iter::once(rule.as_bytes());
-        let rest = self.unchanged.clone().with_rules(rules, &RuleDefaults::default());
-        self.unchanged = rest.or(Err(RenameError::NoSuchCommand))?;
+        self.remove_name(&original)?;
         if self.find(new_name.as_bytes()).is_some() {
             return Err(RenameError::NameInUse);
         }
@@ -86,7 +84,7 @@ impl CommandNames {
             return Ok(Some([original].into_iter().chain(args.iter().skip(1)).collect()));
         }
         match lookup::resolve(args) {
-            Ok(command) if self.unchanged.allows(command, args) => {
+            Ok(command) if self.is_unchanged(command) && self.unchanged.allows(command, args) => {
                 let option = self.unchanged.required_option(command, args);
                 Ok(option.map(|it| args.iter().chain([it.as_bytes()]).collect()))
             }
@@ -110,8 +108,21 @@ impl CommandNames {
         self.is_unchanged(command) || self.originals.values().any(|it| it == name)
     }
 
+    fn remove_name(&mut self, original: &str) -> Result<(), RenameError> {
+        if let Some(it) = find(original.as_bytes()).filter(|it| it.flags.contains(Flags::NO_AUTH)) {
+            self.renamed_without_rule.insert(it.name);
+            return Ok(());
+        }
+        let rule = format!("-{original}");
+        let rules = std::iter::once(rule.as_bytes());
+        let rest = self.unchanged.clone().with_rules(rules, &RuleDefaults::default());
+        self.unchanged = rest.or(Err(RenameError::NoSuchCommand))?;
+        Ok(())
+    }
+
     fn is_unchanged(&self, command: &Command) -> bool {
         self.unchanged.check_command(command, b"").is_ok()
+            && !self.renamed_without_rule.contains(command.name)
     }
 
     fn original(&self, name: &[u8]) -> Option<&[u8]> {

@@ -190,13 +190,18 @@ fn equivalent_file(
     }
     let rules = config.redis_extras.as_ref().and_then(|it| it.command_names.as_ref());
     let rules = rules.map(CommandNames::denying_rules);
-    let needs_users = rules.is_some() && settings.acl_file.is_none();
+    let needs_users =
+        rules.as_ref().is_some_and(|it| !it.is_empty()) && settings.acl_file.is_none();
     if needs_users || config.redis_extras.as_ref().is_some_and(|it| !it.users.is_empty()) {
         settings.acl_file = Some(dir.join("users.acl"));
         comments.push("write the reply to ACL LIST into aclfile".to_owned());
     }
     if let Some(rules) = rules {
-        let advice = format!("`serve` has no rename-command: give each user in aclfile {rules}");
+        let advice = if rules.is_empty() {
+            "`serve` has no rename-command: let the clients use the original names".to_owned()
+        } else {
+            format!("`serve` has no rename-command: give each user in aclfile {rules}")
+        };
         print_stderr(&format!("{PROGRAM}: warning: {advice}\n"));
         comments.push(advice);
     }

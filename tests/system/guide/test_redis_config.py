@@ -288,6 +288,19 @@ def test_renamed_commands_reply_as_in_redis(file: Path, options: str) -> None:
     assert [(ours, theirs) for ours, theirs in zip(*replies, strict=True) if ours != theirs] == []
 
 
+def test_the_commands_before_a_login_are_renamed_as_in_redis(file: Path) -> None:
+    renames = ["AUTH login", "HELLO ''", "RESET t", "t again", "QUIT bye"]
+    file.write_text("".join(f"rename-command {it}\n" for it in renames))
+    lines = """CONFIG SET requirepass p; RESET; again; PING; AUTH p; HELLO 2 AUTH default p; QUIT;
+        login wrong; PING; login p; PING; COMMAND INFO auth hello quit reset t; bye"""
+    replies = []
+    for program in [OURS, "PICCOLO_REDIS_8"]:
+        with server(file, program=program) as session:
+            found = [session(line) for line in lines.split(";")]
+            replies.append([it.split()[:2] if isinstance(it, str) else it for it in found])
+    assert replies[0] == replies[1]
+
+
 def test_renames_apply_while_a_script_is_busy(file: Path) -> None:
     file.write_text("rename-command SCRIPT s\nrename-command SHUTDOWN ''\nlua-time-limit 10")
     with server(file) as ours, contextlib.closing(Session(ours.socket.getpeername()[1])) as other:

@@ -156,7 +156,6 @@ fn a_refusal_has_the_line_and_advice_but_no_secret() {
         ("requirepass=secret", "plain space"),
         ("requirepas secret", "unknown directive"),
         ("rename-command CONFIGG secret", "no such command"),
-        ("rename-command AUTH ''", "cannot be disabled"),
         ("rename-command KEYS get", "choose another"),
         ("user a\naclfile a", "with aclfile"),
         ("user a on '>secret nopass'", "one word"),
