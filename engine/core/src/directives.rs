@@ -12,10 +12,6 @@ use piccolo_command::acl::{Passwords, User};
 pub use change::Change;
 pub use table::TABLE;
 
-/// Why [`substitute`] has replaced a value.
-pub const SUBSTITUTE_WARNING: &str = "LRU is used in place of LRM, so reads also keep a key in \
-    memory: give a TTL to the keys that must go";
-
 /// A row of the table.
 #[derive(Debug, Clone, Copy)]
 pub struct Definition {
@@ -89,7 +85,7 @@ pub fn canonical(name: &str) -> &str {
     find(name).map_or(name, |it| it.name())
 }
 
-/// The nearest value, if Piccolo lacks this one.
+/// The nearest value of `piccolo serve`, if that lacks this one.
 pub fn substitute(name: &str, value: &[u8]) -> Option<&'static str> {
     match (name, &value.to_ascii_lowercase()[..]) {
         ("maxmemory-policy", b"allkeys-lrm") => Some("allkeys-lru"),

@@ -222,9 +222,10 @@ impl Shard {
 
     /// Makes the commands about settings and files answer for the Redis that this node replaces.
     pub fn set_redis_settings(&mut self, settings: RedisSettings) {
-        let values = ["appendfsync", "appendonly"].into_iter().filter_map(|name| {
-            Setting::parse_append(name.as_bytes(), settings.directives().get(name)?.as_bytes())
-        });
+        let values =
+            ["appendfsync", "appendonly", "maxmemory-policy"].into_iter().filter_map(|name| {
+                Setting::of_directive(name.as_bytes(), settings.directives().get(name)?.as_bytes())
+            });
         self.apply_settings(&StartupSettings(values.collect()));
         self.env.context.settings.redis = Some(settings);
     }

@@ -205,6 +205,11 @@ fn equivalent_file(
         print_stderr(&format!("{PROGRAM}: warning: {advice}\n"));
         comments.push(advice);
     }
+    for (given, nearest) in &notes.substitutes {
+        let warning = format!("`serve` has no {given}, and will use {nearest}");
+        print_stderr(&format!("{PROGRAM}: warning: {warning}\n"));
+        comments.push(warning);
+    }
     let commands = notes.without_flag.iter();
     comments.extend(commands.map(|(name, value)| format!("no key for: CONFIG SET {name} {value}")));
     // The image's entry point checks that its user can write to these.

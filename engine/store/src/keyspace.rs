@@ -68,7 +68,7 @@ pub struct Keyspace<'a> {
     expired_counts: u64,
     /// The number of random seeds drawn so far.
     seeds_drawn: u32,
-    /// Counts the lookups of the current command.
+    /// Counts the lookups of the current command, if that is read-only.
     lookups: Option<&'a mut Lookups>,
     /// Holds `lookups` while a command runs that is not read-only.
     paused_lookups: Option<&'a mut Lookups>,
@@ -413,7 +413,8 @@ impl<'a> Keyspace<'a> {
     /// the fast path of nodes that do not evict.
     #[inline(never)]
     fn count_use(&mut self, key: Key<'_>) {
-        if self.policy().counts_uses() {
+        let is_ignored = self.settings.ignores_reads && self.lookups.is_some();
+        if self.policy().counts_uses() && !is_ignored {
             self.tables.selected.count_use(key.hash, key.bytes);
         }
     }

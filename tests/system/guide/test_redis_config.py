@@ -127,16 +127,28 @@ def test_a_refused_change_gives_advice_and_changes_nothing(file: Path) -> None:
 
 
 def test_a_value_without_its_effect_gets_a_warning(file: Path) -> None:
-    with server(file, "--databases 1025 --maxmemory-policy allkeys-lrm") as ours:
-        assert ours("CONFIG SET hz 20 maxmemory-policy volatile-lrm") == OK
-        assert ours.settings()["maxmemory-policy"] == "volatile-lru"
+    with server(file, "--databases 1025") as ours:
+        assert ours("CONFIG SET hz 20") == OK
         assert ours("SELECT 31") == OK
         assert "prefixes" in ours("SELECT 32")
-        for text in ["only 0 to 31", "line: maxmemory-policy: LRU", "SET hz: has no effect"]:
+        for text in ["only 0 to 31", "SET hz: has no effect"]:
             assert is_logged(file, text)
         assert ours("CONFIG SET appendfsync always set-max-intset-entries 1") == OK
         assert is_logged(file, "only with `appendonly yes`")
         assert is_logged(file, "fixed limits: remove this")
+
+
+def test_lrm_is_set_reported_and_rewritten(file: Path) -> None:
+    # A load turns eviction off and on again.
+    file.with_name("dump.rdb").write_bytes(b"REDIS0009\0\x01k\x01v\xff" + bytes(8))
+    with server(file, "--maxmemory-policy allkeys-lrm") as ours:
+        for policy in ["allkeys-lrm", "allkeys-lru", "volatile-lrm"]:
+            if policy != "allkeys-lrm":
+                assert ours(f"CONFIG SET maxmemory-policy {policy}") == OK
+            assert ours.settings()["maxmemory-policy"] == policy
+            assert f"maxmemory_policy:{policy}".encode() in ours("INFO memory")
+        assert ours("CONFIG REWRITE") == OK
+    assert "#@piccolo maxmemory-policy volatile-lrm" in file.read_text()
 
 
 @pytest.mark.parametrize("policy", ["always", "everysec"])

@@ -62,8 +62,11 @@ fn memory(run: &ScriptRun<'_, '_>) -> Option<String> {
     let used = slot_bytes_before_writes.map_or(published, |before| {
         (published + keyspace.slot_bytes() as u64).saturating_sub(before as u64)
     });
-    let policy =
-        if keyspace.database().is_cache() { keyspace.settings().policy } else { Policy::Refuse };
+    let policy = if keyspace.database().is_cache() {
+        keyspace.settings().policy_name()
+    } else {
+        Policy::Refuse.name()
+    };
     Some(format!("used_memory:{used}\r\nmaxmemory:{max}\r\nmaxmemory_policy:{policy}\r\n"))
 }
 

@@ -25,8 +25,8 @@ use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
-use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::settings::CommandSettings;
+use piccolo_store::{KeyHasher, Policy};
 
 use crate::interface::shared::SharedState;
 use crate::interface::{Conditions, ShardReport};
@@ -194,6 +194,8 @@ impl Context {
             locator: self.locator.clone(),
             size_limits: self.command_settings.size_limits.clone(),
             policy: self.memory.policy,
+            ignores_reads: self.settings.is_lrm
+                && matches!(self.memory.policy, Policy::AllLru | Policy::VolatileLru),
             lacking_features: self.members.lacking(SUPPORTED),
             bloom_defaults: self.settings.bloom_defaults,
             stream_batch_bytes_max: self.settings.stream_batch_bytes_max,

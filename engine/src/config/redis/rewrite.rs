@@ -207,7 +207,9 @@ fn directive(name: &str, value: &[u8]) -> Result<Directive, Refusal> {
 /// such a line already.
 fn line(directive: &Directive, was_plain: bool) -> Vec<u8> {
     let name = canonical(&directive.name);
-    let is_plain = was_plain || directives::find(name).is_some_and(|it| it.is_portable);
+    let is_portable = directives::find(name).is_some_and(|it| it.is_portable)
+        && directives::substitute(name, directive.values.concat().as_bytes()).is_none();
+    let is_plain = was_plain || is_portable;
     let values: Vec<_> = directive.values.iter().map(|it| syntax::quoted(it)).collect();
     format!("{}{name} {}", if is_plain { "" } else { OWN_LINE_PREFIX }, values.join(" ")).into()
 }

@@ -8,9 +8,7 @@ use std::path::{Path, PathBuf};
 use piccolo_admin_api::settings::Syntax::{self, Choice, Integer, Memory};
 use piccolo_admin_api::settings::{Row, row};
 use piccolo_cli::export::in_process::Choices;
-use piccolo_core::directives::{
-    Change, Effect, SUBSTITUTE_WARNING, TABLE, canonical, find, substitute,
-};
+use piccolo_core::directives::{Change, Effect, TABLE, canonical, find, substitute};
 use piccolo_core::shard::RedisSettings;
 use piccolo_program::exit::one_line;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
@@ -71,6 +69,8 @@ pub(crate) struct Notes {
     pub(crate) warnings: Vec<String>,
     /// The names and values of the settings that `piccolo serve` takes only from CONFIG SET.
     pub(crate) without_flag: Vec<(&'static str, String)>,
+    /// The values that `piccolo serve` lacks, each with the nearest one.
+    pub(crate) substitutes: Vec<(String, &'static str)>,
 }
 
 /// Translates directives whose `include` and `dir` have been followed. `dir` is absolute.
@@ -205,7 +205,7 @@ impl<'a> Translator<'a> {
 
     fn set_row(&mut self, directive: &Directive, row: &Row) -> Result<(), Refusal> {
         if let Some(nearest) = substitute(&directive.name, directive.value()?.as_bytes()) {
-            self.warn(directive, SUBSTITUTE_WARNING);
+            self.notes.substitutes.push((directive.values.concat(), nearest));
             return self.set(directive, row.name, nearest);
         }
         let value = match (row.syntax, directive.value()?.parse::<i64>()) {

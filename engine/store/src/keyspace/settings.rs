@@ -18,6 +18,7 @@ pub(super) static DEFAULTS: CommandSettings = CommandSettings {
     locator: Locator::new(KeyGroups::NONE, SingleSlotDatabases::NONE),
     size_limits: SizeLimitsCell(AtomicU64::new(VALUE_BYTES_MAX as u64)),
     policy: Policy::Refuse,
+    ignores_reads: false,
     lacking_features: 0,
     bloom_defaults: BloomDefaults::STANDARD,
     stream_batch_bytes_max: 4096,
@@ -35,6 +36,8 @@ pub struct CommandSettings {
     pub size_limits: SizeLimitsCell,
     /// The eviction policy.
     pub policy: Policy,
+    /// Only writes count as uses, which turns LRU into LRM. The released [`Policy`] lacks that.
+    pub ignores_reads: bool,
     /// The feature bits that some member lacks.
     pub lacking_features: u64,
     /// The parameters of new Bloom filters.
@@ -56,6 +59,15 @@ impl Default for CommandSettings {
 }
 
 impl CommandSettings {
+    /// Redis' name of the eviction policy.
+    pub fn policy_name(&self) -> &'static str {
+        match self.policy {
+            Policy::AllLru if self.ignores_reads => "allkeys-lrm",
+            Policy::VolatileLru if self.ignores_reads => "volatile-lrm",
+            other => other.name(),
+        }
+    }
+
     /// As [`Keyspace::new`], with these settings.
     #[inline]
     pub fn open<'a>(

@@ -280,6 +280,9 @@ fn settings(
             }
             continue;
         }
+        if is_redis_server(context) {
+            settings.extend(Setting::of_directive(name.as_bytes(), args.get(index + 1)));
+        }
         let storable = config_row(&name).and_then(Row::stored_name);
         let completed = storable::completed_value(&name, &String::from_utf8_lossy(value), &current);
         let value = completed.as_ref().map_or(value, String::as_bytes);

@@ -323,7 +323,11 @@ fn write_memory_section(&InfoInput { context, session, .. }: &InfoInput<'_>, tex
     field(text, "used_memory_functions", libraries);
     field(text, "number_of_cached_scripts", context.own_shared_counters().scripts.cached_scripts());
     // Job queues check the policy, and warn if their keys may be evicted.
-    let policy = if session.database.is_cache() { context.memory.policy } else { Policy::Refuse };
+    let policy = if session.database.is_cache() {
+        context.command_settings.policy_name()
+    } else {
+        Policy::Refuse.name()
+    };
     field(text, "maxmemory_policy", policy);
     let ratio = usage.fragmentation_ratio();
     line(text, format_args!("mem_fragmentation_ratio:{ratio:.2}"));

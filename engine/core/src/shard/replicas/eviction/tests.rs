@@ -69,6 +69,29 @@ fn keys_that_are_read_are_not_evicted() {
     }
 }
 
+#[test]
+fn under_lrm_only_writes_keep_a_key() {
+    let (mut shard, client) = shard(Policy::AllLru);
+    configure(&mut shard, &Setting::Lrm(true));
+    let mut run = |line: &str| {
+        send_command(&mut shard, client, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+    };
+    for line in ["SET get 1", "SET script 1", "HSET hash f 1"] {
+        run(line);
+    }
+    let value = "x".repeat(20_000);
+    for number in 1..=6 * LIMIT / value.len() {
+        run(&format!("SET {number} {value}"));
+        for line in ["GET get", "HGET hash f", "EVAL redis.call('get',KEYS[1]) 1 script"] {
+            run(line);
+        }
+        for line in ["INCR written", "HINCRBY edited f 1"] {
+            assert_eq!(run(line), format!(":{number}\r\n").as_bytes());
+        }
+    }
+    assert_eq!(run("EXISTS get script hash"), b":0\r\n");
+}
+
 /// From the first eviction on, and even if all older keys were read.
 #[test]
 #[ignore = "needs more time than `cargo test` has"]

@@ -6,9 +6,7 @@ use piccolo_admin_api::settings::{Scope, config_row};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 use super::{is_redis_server, text};
-use crate::directives::{
-    self, Change, Definition, Effect, RunningConfig, SUBSTITUTE_WARNING, TABLE,
-};
+use crate::directives::{self, Change, Definition, Effect, RunningConfig, TABLE};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
@@ -36,6 +34,7 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> BTreeMap<St
             // The node's own values of these mean something else, or have another format.
             ("appendfsync" | "appendonly" | "bind" | "dir" | "save", _) | (_, None) => text(given),
             ("loglevel", Some(level)) => text(redis_log_level(level, given)),
+            ("maxmemory-policy", _) => text(context.command_settings.policy_name()),
             (_, Some(own)) => own.clone(),
         };
         all.extend(directive.names().map(|name| (name.to_owned(), value.clone())));
@@ -43,7 +42,7 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> BTreeMap<St
     all
 }
 
-/// The usual name of a setting, and the value that Piccolo uses for `value`.
+/// The usual name of a setting, and `value` as the table of settings spells it.
 pub(super) fn canonical<'a>(context: &Context, name: &[u8], value: &'a [u8]) -> (String, &'a [u8]) {
     let name = String::from_utf8_lossy(name).to_lowercase();
     if !is_redis_server(context) {
@@ -89,14 +88,14 @@ pub(super) fn parse(
             Ok(bytes @ ..=VALUE_BYTES_MAX) => Ok(Some(Setting::ValueBytesMax(bytes))),
             _ => Err(format!("argument must be at most {VALUE_BYTES_MAX}: split larger values")),
         },
-        (name, _) => Ok(Setting::parse_append(name.as_bytes(), value.as_bytes())),
+        (name, _) => Ok(Setting::of_directive(name.as_bytes(), value.as_bytes())),
     }
 }
 
 /// Records an accepted change for CONFIG GET and REWRITE. Returns a warning if it lacks its effect.
 pub(super) fn record(context: &Context, name: &[u8], value: &[u8]) -> Option<String> {
     let redis = context.settings.redis.as_ref()?;
-    let (name, used) = canonical(context, name, value);
+    let (name, _) = canonical(context, name, value);
     let given = String::from_utf8_lossy(value);
     let warning = if let Some(directive) = find(context, &name) {
         let value = directive.change.parse(&given).ok()?;
@@ -115,7 +114,7 @@ pub(super) fn record(context: &Context, name: &[u8], value: &[u8]) -> Option<Str
         if name == "loglevel" {
             redis.directives().insert(name.clone(), given.into_owned());
         }
-        (used != value).then_some(SUBSTITUTE_WARNING)
+        None
     };
     redis.changed_names().insert(name.clone());
     warning.map(|it| format!("CONFIG SET {name}: {it}"))
