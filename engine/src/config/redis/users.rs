@@ -29,7 +29,11 @@ impl Translator<'_> {
             all_channels.filter(|it| it.values[0].eq_ignore_ascii_case("allchannels"));
         if self.given.acl_file.is_some() {
             if let Some(password) = self.nonempty("requirepass") {
-                self.warn(password, "has no effect if aclfile sets the passwords of `default`");
+                self.warn(
+                    password,
+                    "has no effect if aclfile sets the passwords of `default`, and unlike in Redis \
+                     applies otherwise: remove it if clients should not need it",
+                );
             }
             let conflicts = [
                 (users.first(), "move the user into that file"),

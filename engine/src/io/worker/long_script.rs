@@ -83,7 +83,10 @@ impl LongScripts {
         BusyResponder::with(&mut script.responder, (kind, duration), now, |responder| {
             if is_first {
                 let millis = duration.as_millis();
-                tracing::warn!("a script has run for {millis} ms: other commands get BUSY");
+                tracing::warn!(
+                    "a script has run for {millis} ms: other commands get BUSY, or wait; to end \
+                     it, send SCRIPT KILL or FUNCTION KILL on a new connection"
+                );
                 sockets.answer_received_commands(responder);
             }
             while let Some(message) = queues.from_reactor.pop() {
