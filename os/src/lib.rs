@@ -4,6 +4,7 @@
 //! and omits what only tunes performance. The feature `portable` selects it on Linux too.
 #![allow(clippy::unnecessary_wraps, clippy::unused_self, reason = "variants share signatures")]
 
+mod directory;
 mod libc_calls;
 #[cfg(target_os = "linux")]
 #[allow(dead_code, unreachable_pub, reason = "both variants are compiled, and one is exported")]
@@ -13,6 +14,8 @@ mod portable;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use directory::sync_directory;
 pub use libc_calls::{ResourceUsage, set_writable_only_when_sent};
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 use linux as selected;

@@ -36,6 +36,8 @@ mod progress_bar;
 pub mod recover;
 pub mod remove;
 pub mod ring;
+#[doc(hidden)]
+pub mod staged_file;
 pub mod status;
 mod temporary;
 pub mod terminal;

@@ -11,12 +11,13 @@ use std::thread;
 use std::time::Duration;
 
 use piccolo_core::stats::durations::Durations;
+use piccolo_os::sync_directory;
 use piccolo_wal::{Directory, DiskError};
 use rustix::fs::{statfs, statvfs};
 use rustix::io::Errno;
 
 use super::signals::ignore_sigxfsz;
-use super::wal_fsync::{FsyncThread, sync, sync_directory};
+use super::wal_fsync::{FsyncThread, sync};
 
 /// Attempts to lock the directory: the previous process may still be exiting.
 const LOCK_TRIES: u32 = 200;

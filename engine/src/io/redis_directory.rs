@@ -6,7 +6,6 @@ mod error;
 mod load;
 mod markers;
 mod save;
-mod staged;
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -15,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use piccolo_cli::export::in_process::verify;
 use piccolo_core::shard::RedisSettings;
+use piccolo_os::sync_directory;
 
 use self::dump::Dump;
 pub(super) use self::error::RedisDirectoryError;
@@ -22,12 +22,10 @@ use self::error::at;
 pub(super) use self::load::{DumpLoad, PendingLoad};
 use self::markers::{LOADED, LOADING, Markers, SAVED};
 pub(super) use self::save::DumpFile;
-pub(super) use self::staged::StagedFile;
 use super::clock::wall_time;
 use super::data_directory::DataDirectory;
 use super::error::NodeError;
 use super::pod::volume::erase_directory;
-use super::wal_fsync::sync_directory;
 use crate::config::{Config, DumpLoader, RedisFiles, ServeConfig};
 
 /// Has the port of the last node that locked the directory.

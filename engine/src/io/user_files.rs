@@ -6,7 +6,7 @@ mod watch;
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering::{Acquire, Release};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use piccolo_cli::staged_file::StagedFile;
 use piccolo_command::acl::audit::AuditEvent;
 use piccolo_core::directives::RunningConfig;
 use piccolo_core::users::{SharedUsers, TABLE_BYTES_MAX, UserFiles, UserTable, Vote};
@@ -21,7 +22,6 @@ use piccolo_program::audit;
 
 use super::error::{NodeError, ServeError};
 use super::signals::ignore_sigxfsz;
-use super::wal_fsync::sync_directory;
 use crate::config::ServeConfig;
 use crate::config::redis::Rewriter;
 use watch::AclFileWatch;
@@ -271,21 +271,14 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// As [`replace`]. The file gets the mode of `original`, and its owners as far as that is allowed.
 fn replace_like(path: &Path, bytes: &[u8], original: Option<&Metadata>) -> io::Result<()> {
-    // Several nodes may share one ACL file.
-    let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));
-    drop(fs::remove_file(&temporary));
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let prepared = original.map_or(Ok(()), |original| {
-        drop(fchown(&file, None, Some(original.gid())));
-        drop(fchown(&file, Some(original.uid()), None));
-        file.set_permissions(original.permissions())
-    });
-    let written =
-        prepared.and_then(|()| file.write_all(bytes)).and_then(|()| piccolo_os::sync_all(&file));
-    written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| {
-        drop(fs::remove_file(&temporary));
-    })?;
-    path.parent().map_or(Ok(()), sync_directory)
+    let mut new = StagedFile::create(path.parent().ok_or(ErrorKind::IsADirectory)?, 0o600)?;
+    if let Some(original) = original {
+        drop(fchown(&new.file, None, Some(original.gid())));
+        drop(fchown(&new.file, Some(original.uid()), None));
+        new.file.set_permissions(original.permissions())?;
+    }
+    new.file.write_all(bytes)?;
+    new.persist(path)
 }
 
 fn log_audit_event(&AuditEvent { name, actor, detail, is_refusal }: &AuditEvent<'_>) {

@@ -4,12 +4,9 @@
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, Thread};
-
-use rustix::io::Errno;
 
 use super::clock::Clock;
 
@@ -55,16 +52,5 @@ pub(super) fn drop_cached_chunks(file: &File, bytes: u64) {
     let chunks = (bytes / CACHED_CHUNK_BYTES).saturating_sub(1);
     if let Some(done) = NonZeroU64::new(chunks * CACHED_CHUNK_BYTES) {
         piccolo_os::drop_cached_pages(file, done);
-    }
-}
-
-/// Fsyncs a directory. Some file systems do not support that and return EINVAL or EBADF: nothing
-/// more can be done there, and PostgreSQL ignores the same two errors.
-pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
-    match piccolo_os::sync_all(&File::open(path)?) {
-        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::BADF)) => {
-            Ok(())
-        }
-        result => result,
     }
 }

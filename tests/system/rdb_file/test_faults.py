@@ -64,7 +64,7 @@ def test_a_kill_at_any_step_loses_nothing(tmp_path: Path, preload: Preload, comm
         with running(directory) as server:
             assert server("GET state") == b"second"
         assert OLD_FILE in [it.read_bytes() for it in directory.glob("*.original-*")]
-        assert not list(directory.glob("temp-*"))
+        assert not list(directory.glob("*.tmp"))
         if not held[0]:
             break
     assert {b"old", b"first"} <= seen

@@ -1,6 +1,6 @@
 //! The exported file. It has no name while it is written, so a killed export leaves nothing.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
@@ -8,8 +8,8 @@ use piccolo_program::text::escaped;
 
 use super::ExportError;
 use crate::backup::BackupError;
-use crate::backup::new_file::{NewFile, check_name, directory_of};
-use crate::temporary;
+use crate::backup::new_file::{check_name, directory_of};
+use crate::staged_file::StagedFile;
 
 /// Lets `write` fill a new file, which then atomically takes the place of an RDB file at `path`.
 pub(super) fn replace<T>(
@@ -17,21 +17,14 @@ pub(super) fn replace<T>(
     write: impl FnOnce(&File) -> Result<T, ExportError>,
 ) -> Result<T, ExportError> {
     check_replaceable(path)?;
-    let staged = temporary::name(directory_of(path));
-    let new = NewFile::create(&staged).map_err(|error| match error {
-        BackupError::Open(_, cause) => BackupError::Open(path.into(), cause),
-        other => other,
-    })?;
+    let directory = directory_of(path);
+    let new = StagedFile::create(directory, 0o600)
+        .map_err(|error| BackupError::Open(path.into(), error))?;
     let result = write(&new.file)?;
     // A backup may have taken the name meanwhile.
     check_replaceable(path)?;
-    if let Err(error) = new.persist().and_then(|()| fs::rename(&staged, path)) {
-        drop(fs::remove_file(&staged));
-        return Err(BackupError::Write(path.into(), error).into());
-    }
-    File::open(directory_of(path))
-        .and_then(|it| piccolo_os::sync_all(&it))
-        .map_err(ExportError::NotDurable)?;
+    new.rename(path).map_err(|error| BackupError::Write(path.into(), error))?;
+    piccolo_os::sync_directory(directory).map_err(ExportError::NotDurable)?;
     Ok(result)
 }
 

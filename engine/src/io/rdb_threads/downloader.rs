@@ -1,18 +1,16 @@
 //! Exports the cluster into a temporary file, and passes that to a client that has sent SYNC.
 
-use std::fs::Permissions;
 use std::io::{self, Read, Seek};
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use piccolo_cli::export::in_process::{Choices, Error, Export, Exporter};
+use piccolo_cli::staged_file::StagedFile;
 use piccolo_core::rdb::downloads::{Content, Download};
 use piccolo_program::text::escaped;
 
 use super::RdbContext;
 use crate::io::client_thread::ClientThread;
 use crate::io::handoff::ReactorQueues;
-use crate::io::redis_directory::StagedFile;
 
 const PART_BYTES: usize = 1 << 20;
 
@@ -60,11 +58,10 @@ fn send(
         Some(wal) => wal.check(&context.shards, &wal.path, bytes),
         None => Ok(()),
     };
-    let staged = StagedFile::create(directory).map_err(|error| {
+    let staged = StagedFile::create(directory, 0o600).map_err(|error| {
         io::Error::other(format!("cannot write to {}: {error}", directory.display()))
     })?;
     let mut file = &staged.file;
-    drop(file.set_permissions(Permissions::from_mode(0o600)));
     exporter.write(export, file, guard.clone())?;
     drop(exporter);
     file.rewind()?;

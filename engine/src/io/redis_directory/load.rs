@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::{fs, io};
 
+use piccolo_os::sync_directory;
+
 use super::error::{RedisDirectoryError, at};
 use super::if_exists;
 use super::markers::{LOADED, LOADING};
@@ -12,7 +14,7 @@ use crate::config::{DumpLoader, ShardConnector};
 use crate::io::client_thread::ClientThread;
 use crate::io::fs_directory::is_segment;
 use crate::io::thread_waker::ThreadWaker;
-use crate::io::wal_fsync::{sync, sync_directory};
+use crate::io::wal_fsync::sync;
 
 /// A load that starts once the shards run.
 #[derive(Debug)]

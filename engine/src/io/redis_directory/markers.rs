@@ -1,13 +1,14 @@
 //! The files in the data directory that relate its WAL to the RDB file.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
+
+use piccolo_cli::staged_file::StagedFile;
 
 use super::dump::Dump;
 use super::if_exists;
 use crate::io::fs_directory::is_segment;
-use crate::io::wal_fsync::sync_directory;
 
 /// Has the fingerprint of a file from before its first key is loaded, and becomes [`LOADED`] once
 /// all keys are durable. Clients are accepted only after that, so a directory with this marker has
@@ -38,12 +39,9 @@ impl Markers<'_> {
         if self.has(name, content)? {
             return Ok(());
         }
-        let staged = self.0.join("rdb.new");
-        let mut file = File::create(&staged)?;
-        file.write_all(content)?;
-        piccolo_os::sync_all(&file)?;
-        fs::rename(staged, self.0.join(name))?;
-        sync_directory(self.0)
+        let mut new = StagedFile::create(self.0, 0o666)?;
+        new.file.write_all(content)?;
+        new.persist(&self.0.join(name))
     }
 
     /// Whether the WAL has the data of this file, or later data.

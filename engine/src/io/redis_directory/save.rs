@@ -7,16 +7,18 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use piccolo_cli::export::in_process::{Error, Export, Exporter};
+use piccolo_cli::staged_file::StagedFile;
+use piccolo_os::sync_directory;
 
 use super::dump::{Dump, fingerprint, modified_unix_seconds};
 use super::markers::{LOADED, Markers, SAVED};
-use super::staged::StagedFile;
 use crate::config::{RedisFiles, ServeConfig};
-use crate::io::wal_fsync::sync_directory;
 
 /// Piccolo's files start with this field, and those of other servers with their version.
 const FIRST_FIELD: &[u8] = b"\xfa\x05ctime";
 const HEADER_BYTES: usize = 9;
+/// As with Redis, only the umask limits who can read the file.
+const MODE: u32 = 0o666;
 
 /// The RDB file of a node that replaces a Redis.
 #[derive(Debug)]
@@ -68,7 +70,7 @@ impl DumpFile {
         exporter: &mut Exporter,
         guard: impl Fn(usize) -> io::Result<()> + Clone + 'static,
     ) -> Result<String, Error> {
-        let written = StagedFile::create(&self.files.dir)
+        let written = StagedFile::create(&self.files.dir, MODE)
             .map_err(Error::Io)
             .and_then(|new| Ok((exporter.write(self.export(), &new.file, guard.clone())?, new)));
         // After the snapshot, so that the WAL has the file's data. A failed save also gets this.
@@ -147,7 +149,8 @@ impl DumpFile {
         if fs::hard_link(&old.path, &kept).is_ok() {
             sync_directory(&self.files.dir)?;
         } else {
-            let (metadata, mut copy) = (old.path.metadata()?, StagedFile::create(&self.files.dir)?);
+            let (metadata, mut copy) =
+                (old.path.metadata()?, StagedFile::create(&self.files.dir, MODE)?);
             guard(metadata.len() as usize)?;
             drop(copy.file.set_permissions(metadata.permissions()));
             io::copy(&mut File::open(&old.path)?, &mut copy.file)?;

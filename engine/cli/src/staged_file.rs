@@ -1,0 +1,67 @@
+//! Replaces a file, so that a crash leaves either the old contents or the new.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::temporary;
+
+/// A file that gets its name only when it is whole and durable. Where possible it has no name while
+/// it is written, so that a killed process leaves nothing.
+#[derive(Debug)]
+pub struct StagedFile<'a> {
+    /// Open for reading and writing.
+    pub file: File,
+    directory: &'a Path,
+    temporary: PathBuf,
+    is_named: bool,
+}
+
+impl<'a> StagedFile<'a> {
+    /// The umask limits `mode`.
+    ///
+    /// # Errors
+    ///
+    /// `directory` is not writable.
+    pub fn create(directory: &'a Path, mode: u32) -> io::Result<Self> {
+        let temporary = temporary::name(directory);
+        let mut options = File::options();
+        options.read(true).write(true).mode(mode);
+        let unnamed = piccolo_os::create_unnamed_file(directory, options.clone());
+        let is_named = unnamed.is_none();
+        let file = unnamed.map_or_else(|| options.create_new(true).open(&temporary), Ok)?;
+        Ok(Self { file, directory, temporary, is_named })
+    }
+
+    /// Atomically and durably takes the place of any file at `path`, in the same directory.
+    ///
+    /// # Errors
+    ///
+    /// The disk fails. `path` is then the old file or the new one.
+    pub fn persist(self, path: &Path) -> io::Result<()> {
+        let directory = self.directory;
+        self.rename(path)?;
+        piccolo_os::sync_directory(directory)
+    }
+
+    /// As [`Self::persist`], but the new name is not durable yet. An error leaves the old file.
+    pub(crate) fn rename(mut self, path: &Path) -> io::Result<()> {
+        piccolo_os::sync_all(&self.file)?;
+        if !self.is_named {
+            piccolo_os::link_unnamed_file(&self.file, &self.temporary)?;
+            self.is_named = true;
+        }
+        fs::rename(&self.temporary, path)?;
+        self.is_named = false;
+        Ok(())
+    }
+}
+
+impl Drop for StagedFile<'_> {
+    fn drop(&mut self) {
+        if self.is_named {
+            drop(fs::remove_file(&self.temporary));
+        }
+    }
+}
