@@ -5,11 +5,11 @@ pub mod downloads;
 pub mod saves;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{MutexGuard, OnceLock};
 use std::task::Waker;
 
-use crate::interface::shared::Latest;
+use crate::interface::shared::{DelayingShards, Latest};
 use crate::stats::counters::SharedCounters;
 use downloads::{Content, Download, Parts};
 use saves::{Purpose, SaveNumber, Saves};
@@ -25,7 +25,7 @@ pub struct RdbRequests {
     downloads: Latest<VecDeque<Download>>,
     refuses_writes: AtomicBool,
     /// The shards whose changes arrive faster than an export reads them.
-    pub(crate) shards_delaying_writes: AtomicUsize,
+    pub(crate) shards_delaying_writes: DelayingShards,
 }
 
 impl RdbRequests {

@@ -1,6 +1,7 @@
 //! The state that the threads of a node share, because a copy in a queue would be too old.
 
 use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use piccolo_schema::locator::Locator;
@@ -12,6 +13,25 @@ use crate::rdb::RdbRequests;
 use crate::stats::clock::ClockGauges;
 use crate::stats::gauge::Gauge;
 use crate::users::SharedUsers;
+
+/// Counts the shards that need backpressure. Writes then wait in every shard, since each shard's
+/// clients write to all.
+#[derive(Debug, Default)]
+pub(crate) struct DelayingShards(AtomicU64);
+
+impl DelayingShards {
+    /// Sets whether the calling shard, which keeps `is_counted`, `delays` writes. Returns whether
+    /// any shard does.
+    #[inline]
+    pub(crate) fn update(&self, is_counted: &mut bool, delays: bool) -> bool {
+        match (std::mem::replace(is_counted, delays), delays) {
+            (false, true) => _ = self.0.fetch_add(1, Relaxed),
+            (true, false) => _ = self.0.fetch_sub(1, Relaxed),
+            _ => {}
+        }
+        self.0.load(Relaxed) > 0
+    }
+}
 
 /// One shard's shared state. That of the whole node, from `users` on, is in the first shard's.
 #[derive(Debug, Default)]
@@ -28,8 +48,8 @@ pub(crate) struct SharedState {
     pub(crate) clock: ClockGauges,
     /// The free space for the WAL. A shard needs it as soon as it learns that the disk is full.
     pub(crate) disk_free_bytes: Gauge,
-    /// The number of shards whose writes wait for the disk (backpressure).
-    pub(crate) shards_delaying_writes: AtomicU64,
+    /// The shards whose writes wait for the disk.
+    pub(crate) shards_delaying_writes: DelayingShards,
     pub(crate) unsynced_pool: UnsyncedPool,
     /// Set once protected mode has denied a client.
     pub(crate) first_denial: OnceLock<()>,

@@ -6,7 +6,6 @@ pub(crate) mod disk_probes;
 mod pending_keys;
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering::Relaxed;
 
 use piccolo_command::Command;
 use piccolo_command::function::stored as libraries;
@@ -291,25 +290,19 @@ impl WalState {
     }
 
     /// Checks how far the disk is behind, publishes that, and decides whether commands must check
-    /// it. Returns whether writes must wait in any shard, since each shard's clients write to all.
+    /// it. Returns whether writes must wait in any shard.
     #[inline]
     pub(crate) fn begin_turn(&mut self, now: Now, shared: &[SharedCounters], index: u16) -> bool {
-        let delaying_shards = &shared[0].state.shards_delaying_writes;
         let waits = self.wal.begin_turn(now);
-        if waits != std::mem::replace(&mut self.is_delaying_writes, waits) {
-            if waits {
-                shared[usize::from(index)].wal.backpressure_count.add(1);
-                delaying_shards.fetch_add(1, Relaxed);
-            } else {
-                delaying_shards.fetch_sub(1, Relaxed);
-            }
+        if waits && !self.is_delaying_writes {
+            shared[usize::from(index)].wal.backpressure_count.add(1);
         }
         self.commands_must_check_disk = waits
             || self.is_read_only
             || self.wal.policy == SyncPolicy::Always
             || self.wal.fault().is_some()
             || self.wal.has_unlogged_slots();
-        delaying_shards.load(Relaxed) > 0
+        shared[0].state.shards_delaying_writes.update(&mut self.is_delaying_writes, waits)
     }
 
     /// The number of the disk fault; 0 if there is none. A late disk counts as stalled.

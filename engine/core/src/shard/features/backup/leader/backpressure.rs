@@ -1,7 +1,6 @@
 //! Slows down the writes of `piccolo redis-server` while they outpace its own export. Otherwise no
 //! save would succeed under such a load. The backups of other processes never delay a write.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use piccolo_schema::time::Moment;
@@ -16,7 +15,7 @@ use crate::shard::features::leader::Replicas;
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 impl Backups {
-    /// Returns whether writes must wait in any shard, since each shard's clients write to all.
+    /// Returns whether writes must wait in any shard.
     #[inline]
     pub(crate) fn update_backpressure(&mut self, replicas: &Replicas, context: &Context) -> bool {
         let captures = &replicas.observers.captures;
@@ -25,17 +24,9 @@ impl Backups {
 
     #[cold]
     fn publish_lag(&mut self, captures: &[Capture], context: &Context) -> bool {
-        let delaying_shards = &context.node_state().rdb.shards_delaying_writes;
         let waits = context.settings.redis.is_some()
             && captures.iter().any(|it| is_lagging_export(it, context.now.moment));
-        if waits != std::mem::replace(&mut self.is_delaying_writes, waits) {
-            if waits {
-                delaying_shards.fetch_add(1, Relaxed);
-            } else {
-                delaying_shards.fetch_sub(1, Relaxed);
-            }
-        }
-        delaying_shards.load(Relaxed) > 0
+        context.node_state().rdb.shards_delaying_writes.update(&mut self.is_delaying_writes, waits)
     }
 }
 
