@@ -19,31 +19,35 @@ const UNSUPPORTED_SECTION_ERROR: &str = "LIMIT Script requested an INFO section 
 /// The names that stand for several sections.
 const SECTION_GROUPS: [&str; 3] = ["default", "all", "everything"];
 
+const SECTIONS: [(&str, BuildSection); 4] = [
+    ("Server", |_| Some(server())),
+    ("Memory", memory),
+    ("Replication", |_| Some("role:master\r\nconnected_slaves:0\r\n".to_owned())),
+    ("Keyspace", keyspace),
+];
+
+/// Returns `None` if the section is not available.
+type BuildSection = fn(&ScriptRun<'_, '_>) -> Option<String>;
+
 /// Writes the requested sections. Fails if one that is named is not available.
 pub(super) fn write(
     run: &ScriptRun<'_, '_>,
     args: &Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), &'static str> {
-    let sections = [
-        ("Server", Some(server())),
-        ("Memory", memory(run)),
-        ("Replication", Some("role:master\r\nconnected_slaves:0\r\n".to_owned())),
-        ("Keyspace", keyspace(run)),
-    ];
-    let available = || sections.iter().filter_map(|(name, text)| Some((*name, text.as_ref()?)));
+    let words = || args.iter().skip(1);
+    let is_named = |name: &str| words().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
+    let wants_all = args.len() == 1 || SECTION_GROUPS.into_iter().any(is_named);
+    let wanted = SECTIONS.iter().filter(|(name, _)| wants_all || is_named(name));
+    let found: Vec<_> = wanted.filter_map(|(name, build)| Some((*name, build(run)?))).collect();
     let is_known = |word: &[u8]| {
-        let mut names = available().map(|(name, _)| name).chain(SECTION_GROUPS);
+        let mut names = found.iter().map(|(name, _)| *name).chain(SECTION_GROUPS);
         names.any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
     };
-    if !args.iter().skip(1).all(is_known) {
+    if !words().all(is_known) {
         return Err(UNSUPPORTED_SECTION_ERROR);
     }
-    let is_named =
-        |name: &str| args.iter().skip(1).any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
-    let wants_all = args.len() == 1 || SECTION_GROUPS.into_iter().any(is_named);
-    let wanted = available().filter(|(name, _)| wants_all || is_named(name));
-    let texts: Vec<_> = wanted.map(|(name, text)| format!("# {name}\r\n{text}")).collect();
+    let texts: Vec<_> = found.iter().map(|(name, text)| format!("# {name}\r\n{text}")).collect();
     reply.verbatim(*b"txt", &texts.join("\r\n"));
     Ok(())
 }
