@@ -9,6 +9,8 @@ use piccolo_schema::time::{Moment, Now};
 const PAUSE_FACTOR: u32 = 19;
 /// As in Redis.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How often the save points are checked; as in Redis by default.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Counts the saves of a process from 1.
 pub type SaveNumber = u64;
@@ -95,12 +97,20 @@ impl Saves {
         self.last_started + 1
     }
 
-    /// Starts a save if one is requested or due. `points` is the value of `save`.
-    pub fn start(&mut self, now: Moment, change_count: u64, points: &str) -> Option<Purpose> {
+    /// Starts a save if one is requested or due. `points` returns the value of `save`.
+    pub fn start(
+        &mut self,
+        now: Moment,
+        change_count: u64,
+        points: impl FnOnce() -> String,
+    ) -> Option<Purpose> {
         if self.running.is_some() || self.is_closed {
             return None;
         }
-        let is_due = self.is_periodic_due(now, change_count, points);
+        let is_due = now >= self.periodic_from && {
+            self.periodic_from = now + CHECK_INTERVAL;
+            self.has_reached(&points(), now, change_count)
+        };
         let purpose = self.next.take().or(is_due.then_some(Purpose::Periodic))?;
         self.running = Some(Running { purpose, since: now, change_count, is_canceled: false });
         self.last_started += 1;
@@ -182,12 +192,11 @@ impl Saves {
         self.running.map(|it| it.since)
     }
 
-    fn is_periodic_due(&self, now: Moment, change_count: u64, points: &str) -> bool {
+    fn has_reached(&self, points: &str, now: Moment, change_count: u64) -> bool {
         let (age, changes) = (now.since(self.saved_at), self.unsaved_changes(change_count));
         let mut numbers = points.split_whitespace().flat_map(str::parse::<u64>);
-        now >= self.periodic_from
-            && std::iter::from_fn(|| numbers.next().zip(numbers.next()))
-                .any(|(seconds, least)| age.as_secs() >= seconds.max(1) && changes >= least)
+        std::iter::from_fn(|| numbers.next().zip(numbers.next()))
+            .any(|(seconds, least)| age.as_secs() >= seconds.max(1) && changes >= least)
     }
 }
 
@@ -202,7 +211,7 @@ mod tests {
     fn running(purpose: Purpose) -> Saves {
         let mut saves = Saves::default();
         saves.request(purpose);
-        assert_eq!(saves.start(at(0).moment, 0, ""), Some(purpose));
+        assert_eq!(saves.start(at(0).moment, 0, String::new), Some(purpose));
         saves
     }
 
@@ -213,7 +222,8 @@ mod tests {
         {
             let mut saves = running(Purpose::Command);
             saves.finish(at(took), None);
-            let starts = |it: &u64| saves.start(at(*it).moment, changes, "300 1 60 9").is_some();
+            let starts =
+                |it: &u64| saves.start(at(*it).moment, changes, || "300 1 60 9".into()).is_some();
             assert_eq!((took..999).find(starts), expected);
         }
     }
@@ -225,7 +235,7 @@ mod tests {
             let number = saves.request(Purpose::Command);
             saves.finish(at(1), None);
             assert_eq!((saves.outcome(number), saves.success_count), (None, success_count));
-            saves.start(at(1).moment, 0, "");
+            saves.start(at(1).moment, 0, String::new);
             saves.finish(at(2), None);
             assert_eq!(saves.outcome(number), Some(Ok(())));
         }

@@ -58,8 +58,8 @@ impl Saver {
             return true;
         }
         let (changes, points) =
-            (change_count(&self.context.shards), self.settings.directive("save"));
-        let Some(purpose) = self.saves().start(now.moment, changes, &points) else { return false };
+            (change_count(&self.context.shards), || self.settings.directive("save"));
+        let Some(purpose) = self.saves().start(now.moment, changes, points) else { return false };
         match self.start_thread(purpose) {
             Ok(thread) => self.running = Some((purpose, thread)),
             Err(error) => return self.finish(now, purpose, Err(error.into())),
