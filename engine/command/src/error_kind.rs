@@ -69,6 +69,13 @@ impl ReplyErrorKind {
         })
     }
 
+    /// Whether a leader has refused a write because it refuses all. The enum is released, so the
+    /// kind of such a reply is [`Self::Other`].
+    #[doc(hidden)]
+    pub fn is_read_only(reply: &[u8]) -> bool {
+        reply.starts_with(b"-READONLY ")
+    }
+
     /// Whether the request was refused before its slot executed any of it.
     pub fn is_refusal(self) -> bool {
         use ReplyErrorKind::{Busy, ClusterDown, Disk, RequestTooLong, UpgradeNeeded};

@@ -57,7 +57,8 @@ impl Cause {
     pub(crate) fn decode(error: &[u8]) -> Self {
         use ReplyErrorKind as Code;
         let reason = execabort_reason(error);
-        Self::Refused(match ReplyErrorKind::of(reason.as_deref().unwrap_or(error)) {
+        let inner = reason.as_deref().unwrap_or(error);
+        Self::Refused(match Code::of(inner) {
             Some(Code::OutcomeUnknown) => return Self::Unknown,
             Some(Code::ClusterDown) => Reason::Unreachable,
             Some(Code::Busy) => Reason::Busy,
@@ -65,7 +66,7 @@ impl Cause {
             Some(Code::Disk) => Reason::Disk,
             Some(Code::UpgradeNeeded) => Reason::OldMember,
             Some(Code::RequestTooLong) => Reason::TooLong,
-            _ if reason.as_deref().unwrap_or(error).starts_with(b"-READONLY ") => Reason::ReadOnly,
+            _ if Code::is_read_only(inner) => Reason::ReadOnly,
             _ if error == MALFORMED_REQUEST => Reason::Malformed,
             _ if reason.is_some() => Reason::Discarded,
             _ => return Self::Command,
