@@ -77,13 +77,10 @@ impl Clients {
                         match resolve_renamed(names, session, inbox, at, spans, prefix) {
                             ControlFlow::Continue(command) => command,
                             ControlFlow::Break(translated) => {
-                                session.parser = Parser::new(limits);
                                 batch.argument_spans.truncate(first);
-                                // The batch refers to the input of the earlier commands.
-                                if at > 0 {
+                                if !rewrite(session, inbox, limits, at..end, &translated) {
                                     return false;
                                 }
-                                inbox.replace_unread_prefix(end, &translated);
                                 inbox.has_translated_command = true;
                                 continue;
                             }
@@ -119,13 +116,15 @@ impl Clients {
                     self.backpressure.input_limiter.reserve(connection_id, inbox, bytes);
                     return true;
                 }
-                Ok(Parsed::Rewritten { .. }) | Err(_) if at > 0 => {
+                Ok(Parsed::Rewritten { end, command }) => {
+                    if !rewrite(session, inbox, limits, at..end, &command) {
+                        return false;
+                    }
+                }
+                Err(_) if at > 0 => {
                     // The earlier commands run first, since an AUTH changes the limits.
                     session.parser = Parser::new(limits);
                     return false;
-                }
-                Ok(Parsed::Rewritten { end, command }) => {
-                    inbox.replace_unread_prefix(end, &command);
                 }
                 Err(error) => {
                     let fatal = Rejection::Protocol { error, authenticated: session.authenticated };
@@ -224,6 +223,23 @@ fn begin_parsing(connection: &mut Connection, limits: Limits) -> Option<Limits> 
     let limits = if session.authenticated { limits } else { Limits::BEFORE_AUTH };
     session.parser.set_limits(limits);
     Some(limits)
+}
+
+/// Replaces the input at `bytes` with `command`, which is parsed next. Returns false if earlier
+/// commands must run first, because the batch refers to their input.
+#[cold]
+fn rewrite(
+    session: &mut Session,
+    inbox: &mut Inbox,
+    limits: Limits,
+    bytes: Range<usize>,
+    command: &[u8],
+) -> bool {
+    session.parser = Parser::new(limits);
+    if bytes.start == 0 {
+        inbox.replace_unread_prefix(bytes.end, command);
+    }
+    bytes.start == 0
 }
 
 /// As [`resolve`], on a node with renamed commands. Breaks with a command that replaces this one.

@@ -13,10 +13,10 @@ use crate::shard::features::keyspace::leader::sweeps::{count_keys, list_keys, sw
 use crate::shard::features::messaging::leader::add_wait_in_slots;
 use crate::shard::features::pubsub::leader::resubscription::end_resubscription;
 use crate::shard::features::transactions::leader::locks::renew_all;
-use crate::shard::mesh::work::{Requester, SlotWorkRequest};
+use crate::shard::mesh::work::{Requester, RequestingShard, SlotWorkRequest};
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
-use crate::shard::protocol::failure::{Cause, Reason};
+use crate::shard::protocol::failure::{Cause, Failure, Reason};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::step::AttemptId;
 
@@ -92,12 +92,7 @@ impl Slots {
         let slot_index = self.slot_index(work.head.slot);
         if let Some(slot) = led_slot {
             self.checkpoint_if_unlogged(slot_index);
-            if let Some(fault) = self.disk_fault(env, slot).filter(|_| work.writes()) {
-                let failure = Cause::Refused(Reason::Disk).with(fault.text());
-                return env.answer(requester, Answer::Failure(&failure.reply));
-            }
-            if let Some(error) = self.read_only_error(&env.context).filter(|_| work.writes()) {
-                let failure = Cause::Refused(Reason::ReadOnly).with(error);
+            if let Some(failure) = self.refusal_of_writes(env, slot).filter(|_| work.writes()) {
                 return env.answer(requester, Answer::Failure(&failure.reply));
             }
         }
@@ -129,23 +124,7 @@ impl Slots {
                 return self.count_reported_uses(&env.context, database, &keys);
             }
             Some(ShardMessage::QuerySlots(query)) if led_slot.is_none() => {
-                if let Question::Wait { waited_micros } = query.question {
-                    let source = work.head.source;
-                    return add_wait_in_slots(
-                        self,
-                        env,
-                        (source, requester),
-                        &query,
-                        waited_micros,
-                    );
-                }
-                if matches!(query.question, Question::Hold | Question::LockRounds) {
-                    return add_round_request(self, env, (work.head.source, requester), &query);
-                }
-                if !query.command.is_empty() {
-                    env.context.slowlog.served(&query.command);
-                }
-                Some(ShardMessage::SlotAnswers(self.answer_query(env, &query)))
+                return self.serve_query(env, &query, (work.head.source, requester));
             }
             Some(ShardMessage::Sweep(sweep)) if led_slot.is_none() => {
                 if let SweepRead::Keys(pattern) = &sweep.read
@@ -167,6 +146,37 @@ impl Slots {
         match led_slot.and_then(|_| self.mutate_and_replicate(env, slot_index, |_| {})) {
             Some(version) => self.reply_when_committed(slot_index, version, requester, &reply),
             None => env.reply(requester, &reply),
+        }
+    }
+
+    fn refusal_of_writes(&self, env: &ShardEnv, slot: Slot) -> Option<Failure> {
+        match self.disk_fault(env, slot) {
+            Some(fault) => Some(Cause::Refused(Reason::Disk).with(fault.text())),
+            None => {
+                Some(Cause::Refused(Reason::ReadOnly).with(self.read_only_error(&env.context)?))
+            }
+        }
+    }
+
+    /// Answers a query now, or once what it waits for has happened.
+    fn serve_query(
+        &mut self,
+        env: &mut ShardEnv,
+        query: &SlotQuery,
+        from: (RequestingShard, Requester),
+    ) {
+        match query.question {
+            Question::Wait { waited_micros } => {
+                add_wait_in_slots(self, env, from, query, waited_micros);
+            }
+            Question::Hold | Question::LockRounds => add_round_request(self, env, from, query),
+            _ => {
+                if !query.command.is_empty() {
+                    env.context.slowlog.served(&query.command);
+                }
+                let answers = ShardMessage::SlotAnswers(self.answer_query(env, query));
+                env.reply(from.1, &answers.encode());
+            }
         }
     }
 }
