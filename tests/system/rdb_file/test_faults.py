@@ -5,7 +5,6 @@ import itertools
 import os
 import signal
 import subprocess
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -17,18 +16,6 @@ from tests.harness.resp import Client, Refused, encode
 from tests.harness.waiting import PATIENCE, until
 
 SPREAD = ("--io-threads", "2", "--piccolo-single-slot-databases", "none")
-
-
-@pytest.fixture
-def preload(tmp_path: Path) -> Preload:
-    return Preload(tmp_path / "preload.so")
-
-
-@pytest.fixture
-def small_disk(tmp_path: Path) -> Iterator[Path]:
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", tmp_path], check=True)
-    yield tmp_path
-    subprocess.run(["umount", tmp_path], check=True)
 
 
 def hold_save(server: Server, preload: Preload, fsync: int, *command: str) -> bool:
