@@ -23,6 +23,7 @@ const HEADER_BYTES: u64 = MAGIC.len() as u64 + 2;
 const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 /// A chunk of the scan may have a key's longest value from each of the 32 databases.
 const BLOCK_BYTES_MAX: u64 = 33 * CHANGE_BYTES_MAX as u64;
+static ZEROS: [u8; 4096] = [0; 4096];
 const TRUNCATED: &str = "is truncated, or its end is damaged";
 
 pub(crate) struct Reader {
@@ -171,7 +172,10 @@ impl Input {
                 "has a block of {size} at byte {offset}: it is damaged, or needs more memory"
             )));
         }
-        bytes.resize(length as usize, 0);
+        // With `opt-level = 1`, this crate would share the `resize` of an unoptimized one.
+        for start in (0..length as usize).step_by(ZEROS.len()) {
+            bytes.extend_from_slice(&ZEROS[..ZEROS.len().min(length as usize - start)]);
+        }
         Ok(bytes)
     }
 
