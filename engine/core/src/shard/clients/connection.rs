@@ -92,7 +92,8 @@ impl Connection {
     #[inline]
     pub(crate) fn should_fetch_long_reply(&self) -> bool {
         self.session.replies.next_unfetched_offer_id().is_some()
-            && self.outbox.unsent_bytes() < LONG_REPLY_QUEUED_BYTES_MAX
+            && (self.outbox.unsent_bytes() < LONG_REPLY_QUEUED_BYTES_MAX
+                || self.outbox.is_unbounded)
     }
 
     /// Records that `bytes` were written to the socket. Any progress resets the stall timer, and

@@ -173,6 +173,8 @@ pub(crate) struct Session {
     pub(crate) last_result: CallResult,
     /// Since when the client has read nothing although its output is over the limit.
     pub(crate) not_reading_since: Option<Moment>,
+    /// The client was cut off for not reading, and its last reply says so.
+    pub(crate) is_stalled_reader: bool,
     /// `None` restarts the time for `timeout`.
     pub(crate) idleness: Option<Idleness>,
     /// The client has sent a request of a backup or a restore.
@@ -238,6 +240,7 @@ impl Session {
             running_command: None,
             last_result: CallResult::Ok,
             not_reading_since: None,
+            is_stalled_reader: false,
             idleness: None,
             is_backup_tool: false,
             wants_only_rdb: false,

@@ -19,6 +19,8 @@ pub(crate) struct Outbox {
     shared_values: Vec<ValueChunk>,
     /// Its reader sends [`Self::next_unsent_slices`] in one write.
     pub(crate) has_vectored_writes: bool,
+    /// It is never full, because the client's own limit on its output applies instead.
+    pub(crate) is_unbounded: bool,
     /// Capacity that stays allocated while the buffer is empty.
     capacity_kept_when_empty: usize,
 }
@@ -87,7 +89,7 @@ impl Outbox {
     /// Whether the client has left so much unread that its commands stop executing.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
-        self.unsent_bytes() > OUTPUT_BYTES_MAX
+        self.unsent_bytes() > OUTPUT_BYTES_MAX && !self.is_unbounded
     }
 
     /// Whether the owned buffer is longer than `bytes`, or shared values make the outbox full.

@@ -32,6 +32,8 @@ pub(crate) struct ClientMemoryBudget {
     shard_index: u16,
     /// Overrides [`Self::bytes_max`].
     pub(crate) bytes_max_override: Option<usize>,
+    /// The highest hard limit of `client-output-buffer-limit`, which one client may use.
+    pub(crate) output_limit_bytes: usize,
     /// A client's memory grew while the budget was exhausted, or reached its own limit.
     pub(crate) is_overdrawn: bool,
     /// Decides when memory that clients and entries have freed is returned to the OS.
@@ -49,10 +51,12 @@ impl ClientMemoryBudget {
         if let Some(given) = self.bytes_max_override {
             return given;
         }
-        match self.shard_counters[usize::from(self.shard_index)].memory_bytes_max.get() as usize {
+        let counters = &self.shard_counters[usize::from(self.shard_index)];
+        let derived = match counters.memory_bytes_max.get() as usize {
             0 => BUDGET_BYTES_WITHOUT_MEMORY_LIMIT,
             entries => (entries / MEMORY_LIMIT_DIVISOR).max(CLIENT_MEMORY_BYTES_MIN),
-        }
+        };
+        derived.max(self.output_limit_bytes)
     }
 
     /// Bytes that the clients of all shards use.

@@ -47,6 +47,10 @@ impl OutputLimits {
     pub(crate) fn configured(&self, class: ClientClass) -> Option<OutputLimit> {
         Some(self.0[class as usize]).filter(|it| *it != Self::default().0[class as usize])
     }
+
+    pub(crate) fn hard_bytes_max(&self) -> usize {
+        self.0.iter().map(|it| it.hard_bytes).max().unwrap_or(0)
+    }
 }
 
 impl StartupSettings {
