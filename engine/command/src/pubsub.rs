@@ -18,14 +18,16 @@ use TopicKind::{Channel, Pattern, ShardChannel};
 pub const NAME_BYTES_MAX: usize = 16 << 10;
 /// The longest pattern, in bytes. Matching may take the product of both lengths.
 pub const PATTERN_BYTES_MAX: usize = 1 << 10;
-/// The longest message, in bytes. The messages of one script or transaction share this limit.
+/// The longest message by default, in bytes. The messages of one script or transaction share this
+/// limit.
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// The error for a name above [`NAME_BYTES_MAX`] or [`PATTERN_BYTES_MAX`].
 pub const NAME_TOO_LONG_ERROR: &str =
     "ERR a pattern is limited to 1 KiB, and a channel name is limited to 16 KiB";
 const MESSAGE_TOO_LONG_ERROR: &str = "ERR a message is limited to 32 MiB, as are all messages of \
-    one script or transaction. This message was not published.";
+    one script or transaction. This message was not published. A higher client-output-buffer-limit \
+    for pubsub allows up to 64 MiB, except in a script across slots.";
 
 pub(crate) const ROWS: &[Row] = commands! {
     requires MESSAGING;
@@ -144,13 +146,7 @@ pub struct Message {
 ///
 /// The error reply for the client.
 pub fn check_publish(args: &Args<'_>, earlier_bytes: usize) -> Result<(), &'static str> {
-    if args.get(1).len() > NAME_BYTES_MAX {
-        Err(NAME_TOO_LONG_ERROR)
-    } else if earlier_bytes + args.get(2).len() > MESSAGE_BYTES_MAX {
-        Err(MESSAGE_TOO_LONG_ERROR)
-    } else {
-        Ok(())
-    }
+    check_lengths(args, earlier_bytes, MESSAGE_BYTES_MAX)
 }
 
 /// The error for PUBSUB CHANNELS or SHARDCHANNELS with more than one pattern.
@@ -168,9 +164,22 @@ pub struct UncommittedMessages {
     /// PUBLISH is refused because a member is too old for Pub/Sub. [`Self::take`] does not reset
     /// it.
     pub is_refused: bool,
+    /// What the subscribers' output limit allows, if that is above [`MESSAGE_BYTES_MAX`].
+    #[doc(hidden)]
+    pub raised_bytes_max: usize,
 }
 
 impl UncommittedMessages {
+    /// As [`check_publish`], with the current limit.
+    ///
+    /// # Errors
+    ///
+    /// The error reply for the client.
+    #[doc(hidden)]
+    pub fn check(&self, args: &Args<'_>, earlier_bytes: usize) -> Result<(), &'static str> {
+        check_lengths(args, earlier_bytes, self.raised_bytes_max.max(MESSAGE_BYTES_MAX))
+    }
+
     /// Whether the execution has published nothing.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -193,12 +202,22 @@ impl UncommittedMessages {
         receiver_count: usize,
         reply: &mut Reply<'_>,
     ) {
-        if let Err(text) = check_publish(args, self.bytes) {
+        if let Err(text) = self.check(args, self.bytes) {
             return reply.error(text);
         }
         let (channel, payload) = (args.get(1).to_vec(), args.get(2).to_vec());
         self.bytes += size_of::<Message>() + channel.len() + payload.len();
         self.messages.push(Message { kind, channel, payload, reply_index });
         reply.count(receiver_count);
+    }
+}
+
+fn check_lengths(args: &Args<'_>, earlier_bytes: usize, max: usize) -> Result<(), &'static str> {
+    if args.get(1).len() > NAME_BYTES_MAX {
+        Err(NAME_TOO_LONG_ERROR)
+    } else if earlier_bytes + args.get(2).len() > max {
+        Err(MESSAGE_TOO_LONG_ERROR)
+    } else {
+        Ok(())
     }
 }

@@ -63,6 +63,7 @@ impl Clients {
         let settings = &env.context.settings;
         self.connections.output_limiter.set_limits(settings.output_limits);
         self.connections.budget.output_limit_bytes = settings.output_limits.hard_bytes_max();
+        slots.scripts.published.raised_bytes_max = settings.output_limits.message_bytes_max();
         slots.scripts.memory_limit = settings.script_memory_limit;
         if let Some(loan) = &mut self.connections.loan {
             loan.context = None;

@@ -304,6 +304,21 @@ fn the_next_waiter_is_woken_if_a_woken_one_does_not_come() {
 }
 
 #[test]
+#[ignore = "needs more time than `cargo test` has"]
+fn the_longest_message_of_a_raised_output_limit_reaches_another_node() {
+    let mut cluster = cluster();
+    let (subscriber, publisher) = (cluster.client(B), cluster.client(C));
+    for client in [subscriber, publisher] {
+        cluster.send(client, &["CONFIG", "SET", "client-output-buffer-limit", "pubsub 0 0 0"]);
+        assert_eq!(read(&mut cluster, client), "+OK");
+    }
+    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    cluster.send(publisher, &["PUBLISH", "news", &"x".repeat(64 << 20)]);
+    assert_eq!(read(&mut cluster, publisher), ":1");
+    assert!(cluster.take_output(subscriber).len() > 64 << 20);
+}
+
+#[test]
 fn messages_arrive_once_and_in_order_if_the_link_breaks_at_any_step() {
     for rounds in 0..ROUNDS {
         let mut cluster = cluster();

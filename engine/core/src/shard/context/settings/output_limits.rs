@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use piccolo_schema::limits::VALUE_BYTES_MAX;
+
 use super::StartupSettings;
 use super::text::parse_memory_size;
 
@@ -46,6 +48,14 @@ impl OutputLimits {
     /// The limit of a class, unless it is the default.
     pub(crate) fn configured(&self, class: ClientClass) -> Option<OutputLimit> {
         Some(self.0[class as usize]).filter(|it| *it != Self::default().0[class as usize])
+    }
+
+    /// The longest message that a subscriber may get. It must also fit a frame between nodes.
+    pub(crate) fn message_bytes_max(&self) -> usize {
+        match self.0[ClientClass::Subscriber as usize].hard_bytes {
+            0 => VALUE_BYTES_MAX,
+            bytes => bytes.min(VALUE_BYTES_MAX),
+        }
     }
 
     pub(crate) fn hard_bytes_max(&self) -> usize {

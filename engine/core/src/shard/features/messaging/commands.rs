@@ -159,7 +159,7 @@ impl Messaging {
         kind: TopicKind,
         args: &Args<'_>,
     ) -> DispatchResult {
-        if let Err(text) = pubsub::check_publish(args, 0) {
+        if let Err(text) = io.slots.scripts.published.check(args, 0) {
             io.connections.send_error(client, text);
             return DispatchResult::Accepted;
         }
