@@ -170,9 +170,9 @@ impl ShardFactory<'_> {
         let container_bytes = cgroup::memory_limit_bytes();
         let container = container_bytes.and_then(|bytes| self.container_limits(bytes));
         self.warn_of_flags(container);
-        if let Some((DataDirectory { wal_loader, .. }, limits)) = directory.as_mut().zip(container)
-        {
-            wal_loader.segment_bytes = wal_loader.segment_bytes.min(limits.wal);
+        if let Some(DataDirectory { wal_loader, .. }) = &mut directory {
+            let limits = container.map(|it| it.wal).into_iter().chain(segment_bytes_max(config));
+            wal_loader.segment_bytes = limits.fold(wal_loader.segment_bytes, u64::min);
         }
         let mut redis_settings = redis_directory::settings(config);
         if let Some((settings, extras)) = redis_settings.as_mut().zip(config.redis_extras.as_ref())
@@ -212,4 +212,12 @@ impl ShardFactory<'_> {
         let pinning = AutoPinning::new(&config.pin, thread_ids);
         Ok(Threads { shards: threads, queues, pinning, preemption, wal, redis_settings })
     }
+}
+
+/// A WAL is rewritten only once it fills three files. A small cache in place of a Redis has a WAL
+/// by default, which should not be many times its `maxmemory`.
+fn segment_bytes_max(config: &ServeConfig) -> Option<u64> {
+    const BYTES_MIN: u64 = 16 << 20;
+    let applies = config.redis_files.is_some() && config.max_memory > 0;
+    applies.then(|| (config.max_memory / 2).max(BYTES_MIN))
 }

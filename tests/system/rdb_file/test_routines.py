@@ -11,7 +11,7 @@ from tests.harness.nodes import cluster
 from tests.harness.project import PICCOLO, ROOT
 from tests.harness.redis_directory import OLD_FILE, OURS, VALKEY, NotStarted, ask_file, running
 from tests.harness.resp import Refused, encode
-from tests.harness.waiting import PATIENCE
+from tests.harness.waiting import PATIENCE, until
 
 LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 7 end)"
 ROUTINES = {
@@ -217,3 +217,14 @@ def test_the_stored_markers_keep_their_format(tmp_path: Path) -> None:
         with running(tmp_path / name) as server:
             assert server("GET state") == expected
             assert ("replaced" in server.log.read_text()) == (name == "restored")
+
+
+def test_the_wal_of_a_small_cache_is_rewritten_early(tmp_path: Path) -> None:
+    def wal_mib() -> int:
+        text = subprocess.run(["du", "-sm", tmp_path], capture_output=True, check=False).stdout
+        return int(text.split()[0])
+
+    with running(tmp_path, "--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru") as server:
+        for key in range(1500):
+            server.client.call("SET", key, bytes(100_000))
+        assert until(PATIENCE, lambda: wal_mib() < 70)
