@@ -178,6 +178,10 @@ pub fn remove_gone_nodes(
 ) -> Option<u64> {
     let mut stale = Vec::new();
     let next = keyspace.walk(from, entries_max, |entry| {
+        let has_tag = TopicKind::ALL.iter().any(|kind| entry.key.starts_with(kind.tag()));
+        if !has_tag && entry.key != RESUBSCRIBING_KEY {
+            return true;
+        }
         let hash = keyspace.peek(keyspace.key(entry.key)).ok().flatten();
         for field in hash.into_iter().flat_map(Collection::iter) {
             if ShardAddress::decode(field.name).is_some_and(|(shard, _)| is_gone(shard.node)) {
@@ -189,7 +193,29 @@ pub fn remove_gone_nodes(
     keyspace.set_reading(false);
     for (key, field) in stale {
         let removed = keyspace.alter(keyspace.key(&key), Kind::Hash, |hash| hash.remove(&field));
-        debug_assert!(removed.is_ok(), "every collection of the system database is a hash");
+        debug_assert!(removed.is_ok(), "every collection of the directory is a hash");
     }
     next
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sweep_changes_no_other_hash_of_the_system_database() {
+        let field = ShardAddress { node: NodeId(1), shard: 0 }.encode();
+        crate::tests::fixture::slot().keyspace(|keyspace| {
+            let keys = [&b"c:news"[..], b"p:", b"s:news", RESUBSCRIBING_KEY, b"value:1"];
+            let keys = keys.map(|it| keyspace.key(it));
+            for key in keys {
+                keyspace.alter(key, Kind::Hash, |hash| hash.set(&field, b"1")).unwrap();
+            }
+            assert_eq!(remove_gone_nodes(keyspace, 0, usize::MAX, |_| true), None);
+            assert_eq!(
+                keys.map(|it| keyspace.get(it).is_some()),
+                [false, false, false, false, true]
+            );
+        });
+    }
 }
