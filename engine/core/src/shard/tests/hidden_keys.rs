@@ -419,3 +419,11 @@ fn a_value_that_would_overfill_the_node_is_refused_before_its_first_page() {
     let replies = await_replies(&mut cluster, client, |it| assert!(tables(it, A).bytes() < 1000));
     assert!(replies.starts_with("-OOM") && replies.ends_with("$3 old :33"), "{replies}");
 }
+
+#[test]
+fn the_pages_of_a_transaction_do_not_make_its_later_writes_fail() {
+    let mut cluster = filled(LIST);
+    configure(cluster.shard(A), &Setting::MemoryMax(1 << 20));
+    let replies = run(&mut cluster, "MULTI; RENAME a k; SET {k}version 2; EXEC");
+    assert!(replies.ends_with("*2 +OK +OK"), "{replies}");
+}

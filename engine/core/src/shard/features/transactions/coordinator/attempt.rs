@@ -134,6 +134,8 @@ pub(super) struct Attempt {
     steps_in_turn: usize,
     /// Its next commands run even if memory is full.
     pub(super) ignores_memory: bool,
+    /// It has written a large value, whose pages must not make its later commands fail.
+    has_hidden_key: bool,
     /// `None` if each slot uses its own clock.
     time: Option<AttemptTime>,
     /// When it asked its slots to stay locked after the commit.
@@ -258,7 +260,7 @@ impl Attempt {
             let condition =
                 if follows_member { Condition::NoBlockedClient } else { Condition::Always };
             let commands = Commands { kind, format, body: &body, condition };
-            let Self { id, ignores_memory, .. } = *self;
+            let (id, ignores_memory) = (self.id, self.ignores_memory || self.has_hidden_key);
             let run = Run { id, number, mode, ignores_memory, time, commands };
             steps.push(Step::Run(run).to(slot, database));
         }

@@ -151,8 +151,8 @@ impl Participant<'_> {
             return true;
         }
         let memory = &context.memory;
-        // Eviction skips the source, which is locked.
-        let kept_bytes = if memory.policy.evicts() {
+        // Eviction skips the source, which is locked. Other policies may find nothing to evict.
+        let kept_bytes = if memory.policy.evicts() && !memory.policy.is_volatile() {
             context.unevictable_node_bytes().saturating_add(value_bytes)
         } else {
             context.measure_memory()

@@ -50,7 +50,7 @@ impl Attempt {
         let shared = CallOptions {
             resp3,
             is_for_script,
-            ignores_memory: self.ignores_memory,
+            ignores_memory: self.ignores_memory || self.has_hidden_key,
             ..CallOptions::default()
         };
         for SlotRequest { slot, database, kind, body, .. } in requests {
