@@ -58,6 +58,9 @@ pub(crate) struct Peers {
     /// Peers of release 0.2.0 or older, whose welcome lacked the feature bit for renames. They also
     /// lack transactions across slots, the expiry of hash fields, and functions.
     pub(crate) on_old_release: BTreeSet<NodeId>,
+    /// Those, and the other peers that lack `RELEASE_0_6`. A link to one can open while it still
+    /// counts as dead, and so does not restrict the features of the members.
+    pub(crate) on_earlier_release: BTreeSet<NodeId>,
     /// All of this shard's connections with other nodes, inbound and outbound.
     links: ConnectionTable<Link>,
     /// The inbound link that was welcomed last, and its shard, if that is a sibling.
@@ -101,6 +104,7 @@ impl Peers {
             unstored: Vec::new(),
             pacing: Pacing::default(),
             on_old_release: BTreeSet::new(),
+            on_earlier_release: BTreeSet::new(),
             links: ConnectionTable::new(ClientOrPeer::Peer),
             link_to_move: None,
             relayed: BTreeMap::new(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_ring::group::Lane;
-use piccolo_schema::features::{PACKED_BATCHES, RENAMES};
+use piccolo_schema::features::{PACKED_BATCHES, RELEASE_0_6, RENAMES};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link;
 use piccolo_schema::link::Item;
@@ -42,6 +42,7 @@ impl Peers {
             self.disconnect(context, connection_id);
         }
         self.on_old_release.retain(|id| self.nodes.iter().any(|peer| peer.id == *id));
+        self.on_earlier_release.retain(|id| self.nodes.iter().any(|peer| peer.id == *id));
         let new = views.iter().filter(|view| !self.contains(view.id));
         let is_large = is_large_cluster(views.len());
         let new: Vec<Peer> = new.map(|view| Peer::new(view.id, view.address, is_large)).collect();
@@ -162,6 +163,9 @@ impl Peers {
             }
             if matches!(item, Item::Welcome(welcome) if welcome.features & RENAMES == 0) {
                 self.on_old_release.insert(node);
+            }
+            if matches!(item, Item::Welcome(welcome) if welcome.features & RELEASE_0_6 == 0) {
+                self.on_earlier_release.insert(node);
             }
             if let Item::Welcome(welcome) = item
                 && let Some(peer) = self.nodes.find_mut(node)

@@ -266,7 +266,7 @@ impl<O: Observer> Replicas<O> {
     #[inline]
     pub(crate) fn has_older_peer(env: &ShardEnv) -> bool {
         !env.context.members.supports(RELEASE_0_5 | RELEASE_0_6)
-            || !env.peers.on_old_release.is_empty()
+            || !env.peers.on_earlier_release.is_empty()
     }
 
     /// Withholds a message from a node that cannot decode its records, and then needs a snapshot.
