@@ -118,11 +118,14 @@ pub(crate) fn report_disconnect(context: &mut Context, connection: &Connection, 
     context.counters.slow_clients_closed += 1;
 }
 
-/// Popped elements that the client has not got return to their keys only at its disconnect.
+/// Popped elements that the client has not got return to their keys only at its disconnect, and
+/// replies that other nodes offer take their memory until then. Transactions use smaller batches
+/// above a quarter of the budget.
 fn grace_period(Connection { session, .. }: &Connection, budget: &ClientMemoryBudget) -> Duration {
     let may_wait = session.is_stalled_reader
         && session.unsent_pops.is_none()
-        && budget.bytes() < budget.bytes_max() / 2;
+        && session.replies.offered_bytes() == 0
+        && budget.bytes() < budget.bytes_max() / 4;
     if may_wait { LONG_GRACE_PERIOD } else { CUT_OFF_GRACE_PERIOD }
 }
 
@@ -300,6 +303,12 @@ mod tests {
     fn a_raised_limit_raises_the_budget_except_in_a_container() {
         let mut shard = leader(Now::default());
         client_that_does_not_read(&mut shard, "3gb", 0);
+        let other = connect(&mut shard);
+        write_all(
+            &mut shard,
+            other,
+            b"CONFIG SET client-output-buffer-limit 'replica 8gb 0 0'\r\n",
+        );
         let budget = &mut shard.clients.connections.budget;
         assert_eq!(budget.bytes_max(), 3 << 30);
         budget.bytes_max_override = Some(32 << 20);

@@ -58,8 +58,10 @@ impl OutputLimits {
         }
     }
 
+    /// Without that of replicas, which many configurations raise for Redis' own replication.
     pub(crate) fn hard_bytes_max(&self) -> usize {
-        self.0.iter().map(|it| it.hard_bytes).max().unwrap_or(0)
+        let hard_bytes = |class: ClientClass| self.0[class as usize].hard_bytes;
+        hard_bytes(ClientClass::Normal).max(hard_bytes(ClientClass::Subscriber))
     }
 }
 
