@@ -108,6 +108,11 @@ impl CommandNames {
         self.is_unchanged(command) || self.originals.values().any(|it| it == name)
     }
 
+    /// Whether a client can log in without knowing a new name.
+    pub fn has_unchanged_login(&self) -> bool {
+        ["auth", "hello"].iter().any(|name| !self.renamed_without_rule.contains(name))
+    }
+
     fn remove_name(&mut self, original: &str) -> Result<(), RenameError> {
         if let Some(it) = find(original.as_bytes()).filter(|it| it.flags.contains(Flags::NO_AUTH)) {
             self.renamed_without_rule.insert(it.name);

@@ -285,6 +285,7 @@ fn describe_auth_error(reply: &[u8]) -> &'static str {
         Some(ServerError::WrongPassword) => "does not accept this user and password",
         Some(ServerError::Generic(Cause::TooManyClients)) => "has too many clients",
         Some(ServerError::Generic(Cause::RequiresTls)) => "requires TLS: write rediss://",
+        Some(ServerError::Generic(Cause::UnknownCommand)) => "has renamed or disabled AUTH",
         _ if is_transient(reply) => "cannot check passwords yet",
         _ => "does not accept the password: is it wrong, or is none needed?",
     }

@@ -288,6 +288,12 @@ fn on_hello(
         ([], password) => Credentials::password(DEFAULT_USER, password),
         (user, password) => Credentials::password(user, password),
     };
+    if !matches!(credentials, Credentials::Implicit)
+        && context.command_names().is_some_and(|it| !it.has_unchanged_login())
+    {
+        let detail = "logins are disabled, because AUTH and HELLO are renamed";
+        return Err(ConnectionCloseCause::new(Reason::Unauthorised, detail));
+    }
     match connection.session.log_in(context, "HELLO", credentials) {
         Ok(()) => {}
         Err(LoginError::Unconfirmed(Hold::Waiting)) => return Ok(false),
