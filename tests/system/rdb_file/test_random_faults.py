@@ -59,10 +59,12 @@ def ask(port: int, *words: object) -> Any:
 class Writer:
     """Sets two keys to ever higher numbers, atomically, and records what became of each."""
 
-    def __init__(self, name: int, seed: float) -> None:
+    def __init__(self, name: int, seed: float, is_spread: bool) -> None:
         self.keys, self.random = [f"a{name}", f"b{name}"], Random(seed)
         self.sent = self.answered = self.saved = 0
         self.refused: set[int] = set()
+        self.is_spread = is_spread
+        self.without_reply: set[int] = set()
         self.errors: Counter[str] = Counter()
 
     def run(self, port: int, done: Event) -> None:
@@ -81,12 +83,18 @@ class Writer:
         )
         # It makes the WAL grow, so that segments and rewrites begin.
         padding = ("SET", f"padding:{self.keys[0]}", bytes(self.random.randrange(20_000)))
+        self.without_reply.add(self.sent)
         replies: list[Any] = session.call_all([padding, *commands])
+        self.without_reply.remove(self.sent)
         self.errors.update(it.split()[0] for it in replies if isinstance(it, str))
         if replies[-1] in (b"OK", [b"OK", b"OK"]):
             self.answered = self.sent
         elif replies[-1].split()[0] in REFUSALS:
             self.refused.add(self.sent)
+
+    def follows(self, number: int, earlier: int) -> bool:
+        """A transaction across slots whose connection was closed can commit after later ones."""
+        return earlier <= number or (self.is_spread and number in self.without_reply)
 
     def number_in(self, pair: Any) -> int:
         assert pair[0] == pair[1], "half of a transaction"
@@ -182,9 +190,12 @@ def check(server: Server, writers: list[Writer], file: Path, is_file_final: bool
     assert in_file == live or not is_file_final
     for at, writer in enumerate(writers):
         kept, saved = (writer.number_in(it[1 + 2 * at :][:2]) for it in (live, in_file))
-        assert writer.answered <= kept, "an answered write is lost"
-        assert writer.saved <= saved <= kept
+        assert writer.follows(kept, writer.answered), "an answered write is lost"
+        assert writer.follows(saved, writer.saved)
+        assert writer.follows(kept, saved)
         writer.answered, writer.saved = kept, saved
+        # Nothing of an ended process can take effect later.
+        writer.without_reply &= {kept, saved}
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("PICCOLO_SEEDS", "2"))))
@@ -193,7 +204,7 @@ def test_no_answered_write_is_lost_and_no_refused_one_is_kept(
 ) -> None:
     print(f"replay: PICCOLO_SEEDS={seed + 1} python3 -m pytest '{request.node.nodeid}'")
     random, paths, is_file_final = Random(seed), Counter[str](), False
-    writers = [Writer(name, random.random()) for name in range(WRITERS)]
+    writers = [Writer(name, random.random(), is_spread=bool(seed % 2)) for name in range(WRITERS)]
     flags = ["--appendonly", "yes", "--busy-reply-threshold", "10"]
     flags += ["--piccolo-single-slot-databases", "none", "--io-threads", "2"] if seed % 2 else []
     # Without fsyncs, a transaction across slots may be left half done.
