@@ -276,7 +276,9 @@ stage_rdb_file() {
 }
 
 stage module-types 7 nodes "documents and Bloom filters against models, under faults (root)"
-stage_module_types() { pytest_with_mounts tests/system/module_types; }
+stage_module_types() {
+  pytest_with_mounts tests/system/module_types --ignore tests/system/module_types/test_upgrade.py
+}
 
 stage memory-limit 1 nodes "1 GB of writes and restarts within a cgroup's 256 MiB (root)"
 stage_memory_limit() {
@@ -319,6 +321,8 @@ stage_upgrade() {
         --local-reads
     [[ $PICCOLO_RELEASED_VERSION = 0.[123].0 ]] ||
       python3 -m tests.system.load.downgrade "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION"
+    [[ $PICCOLO_RELEASED_VERSION = 0.[1234].0 ]] ||
+      pytest_with_mounts tests/system/module_types/test_upgrade.py
     # The last release that derives no memory limit from its cgroup.
     [ "$PICCOLO_RELEASED_VERSION" != 0.3.0 ] ||
       python3 -m tests.system.load.memory_limit --released "$PICCOLO_RELEASED" \

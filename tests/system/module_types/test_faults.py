@@ -23,6 +23,7 @@ from tests.system.power_cuts.machines import FLAGS, Machine, boot, cut_power, ma
 
 IS_FULL = "PICCOLO_FULL" in os.environ
 SCALE = 10 if IS_FULL else 1
+SCRUBBING_FLAGS = ("--sync=always", "--scrub-bytes-per-second=80m")
 LARGE_DOCUMENT = "large-document"
 SEED = int(os.environ.get("PICCOLO_SEED") or Random().getrandbits(32))
 
@@ -86,8 +87,7 @@ def leads(node: Node, key: str) -> bool:
 
 def test_concurrent_edits_equal_the_models_after_each_fault(tmp_path: Path) -> None:
     print(f"PICCOLO_SEED={SEED} repeats the edits, but not their timing")
-    flags = ("--sync=always", "--scrub-bytes-per-second=80m")
-    with machines(1, *flags) as nodes, contextlib.ExitStack() as stack:
+    with machines(1, *SCRUBBING_FLAGS) as nodes, contextlib.ExitStack() as stack:
         scenario = Scenario(nodes)
         with scenario.checked_edits("two nodes join"):
             nodes.extend(stack.enter_context(newcomer(nodes[0], name)) for name in ("n1", "n2"))

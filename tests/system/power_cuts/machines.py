@@ -32,7 +32,7 @@ class Machine(Node):
 
 
 @contextlib.contextmanager
-def machines(count: int, *flags: str) -> Iterator[list[Machine]]:
+def machines(count: int, *flags: str, program: str = str(PICCOLO)) -> Iterator[list[Machine]]:
     """A settled cluster."""
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -42,6 +42,7 @@ def machines(count: int, *flags: str) -> Iterator[list[Machine]]:
             nodes.append(Machine(flags, ports, stack.enter_context(mounted(folder / f"n{number}"))))
         seeds = ",".join(f"127.0.0.1:{node.ports['peer']}" for node in nodes)
         for node in nodes:
+            node.command[0] = program
             node.command += [f"--join={seeds}", f"--expect={count}"]
             node.boot()
             stack.enter_context(supervised(node))
