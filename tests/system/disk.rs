@@ -455,6 +455,39 @@ fn format_9_loads_with_its_documents_and_bloom_filters() {
     }
 }
 
+/// Each document of the fixture had the numbers from 0 as `a`. Every ninth was incremented, the
+/// second removed, and -1 appended. The filter got 500 numbers, and the sorted set lost all but
+/// five members at each end. The recording has the same edits as changes. Neither ever changes.
+#[test]
+#[ignore = "needs tar"]
+fn format_10_replays_and_restores_its_patches_and_ranges_of_members() {
+    let case = unpack_fixture("format-10");
+    let mut node = node_on(&case.join("data"), "everysec");
+    let mut client = start(&mut node);
+    assert_has_edits_of_format_10(&mut client);
+    assert_eq!(client.call(&["FLUSHALL"]), Reply::ok());
+    run_ok(
+        crate::backup::restore(&case.join("recording/"), node.client).args(["--until", "latest"]),
+    );
+    assert_has_edits_of_format_10(&mut client);
+}
+
+fn assert_has_edits_of_format_10(client: &mut Client) {
+    for (key, count) in [("small", 20), ("large", 20_000)] {
+        let numbers = (0..count).filter(|it| *it != 1).map(|it| it + i32::from(it % 9 == 0));
+        let numbers: Vec<_> = numbers.chain([-1]).map(|it| it.to_string()).collect();
+        let text = format!("[{}]", numbers.join(","));
+        assert!(client.call(&["JSON.GET", key, ".a"]) == Reply::bulk(text.as_bytes()), "{key}");
+    }
+    for number in 0..=500 {
+        let exists = call_line(client, &format!("BF.EXISTS filter {number}"));
+        assert_eq!(exists, Reply::Integer((number < 500).into()), "{number}");
+    }
+    assert_eq!(client.call(&["BF.CARD", "filter"]), Reply::Integer(500));
+    let members = (0..5).chain(295..300).map(|it| Reply::bulk(format!("{it:050}").as_bytes()));
+    assert_eq!(call_line(client, "ZRANGE scores 0 -1"), Reply::Array(members.collect()));
+}
+
 /// In both hashes of the fixture, field `gone` expired after the node had stopped, and field 0 lost
 /// its expiry time. It never changes.
 #[test]
