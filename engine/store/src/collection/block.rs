@@ -47,9 +47,10 @@ impl Block {
     pub(super) fn likely_pages(&self, sort_key: u64, next: Option<&Self>) -> Range<usize> {
         let count = self.pages.len();
         let Some(next) = next else { return 0..count };
-        let keys_per_page = (next.sort_key - self.sort_key) / count as u64;
-        let index = sort_key.saturating_sub(self.sort_key) / keys_per_page.max(1);
-        let index = (index as usize).min(count - 1);
+        // Many CPUs divide floats several times faster than 64-bit integers.
+        let distance = |to: u64| ((to.saturating_sub(self.sort_key) >> 1) as i64) as f32;
+        let share = distance(sort_key) / distance(next.sort_key).max(1.0);
+        let index = ((share * count as u32 as f32) as u32 as usize).min(count - 1);
         index.saturating_sub(INTERPOLATION_ERROR_PAGES)
             ..count.min(index + INTERPOLATION_ERROR_PAGES + 1)
     }

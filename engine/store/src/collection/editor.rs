@@ -186,6 +186,15 @@ impl<'a> Editor<'a> {
     /// equal score is no change.
     pub fn set_score(&mut self, member: &[u8], score: f64) -> Option<f64> {
         debug_assert!(!score.is_nan());
+        // The edit's own search suffices, unless the old score must be logged before it.
+        if let (SmallOrLarge::Large(large), None) = (&mut self.collection.0, &self.undo_log) {
+            let element = Element { name: member, value: &PackedScore::from(score) };
+            let old = large.set_score(element);
+            if old != Some(score) {
+                self.record(Operation::Set(element));
+            }
+            return old;
+        }
         let old = self.read().score(member);
         // As in Redis, a small sorted set turns -0 into 0.
         let score = if self.read().is_large() { score } else { score + 0.0 };

@@ -8,6 +8,9 @@
 
 use std::ops::{Deref, Range};
 
+/// An ordered search compares one in this many elements: about the square root of a page's length.
+const COMPARISON_STRIDE: usize = if cfg!(test) { 2 } else { 5 };
+
 /// One element of a collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Element<'a> {
@@ -131,6 +134,34 @@ impl<'a> PackedElements<'a> {
         }
     }
 
+    /// As [`Self::find_with_offset`], for the first element that is not `is_before`. It calls that
+    /// for only some of the elements. The cheaper `is_result` may recognize the element earlier.
+    #[inline]
+    pub(super) fn find_in_order(
+        mut self,
+        is_result: impl Fn(Element<'a>) -> bool,
+        is_before: impl Fn(Element<'a>) -> bool,
+    ) -> (usize, Option<Element<'a>>) {
+        let (all, mut unchecked, mut count) = (self.0.len(), self.clone(), 0);
+        loop {
+            let offset = all - self.0.len();
+            let Some(element) = self.next() else { break };
+            if is_result(element) {
+                return (offset, Some(element));
+            }
+            count += 1;
+            if count == COMPARISON_STRIDE {
+                if !is_before(element) {
+                    break;
+                }
+                (unchecked, count) = (self.clone(), 0);
+            }
+        }
+        let start = all - unchecked.0.len();
+        let (offset, found) = unchecked.find_with_offset(|it| !is_before(it));
+        (start + offset, found)
+    }
+
     /// The size of the first `count` elements.
     #[inline]
     pub(super) fn bytes_of_first(mut self, count: usize) -> usize {
@@ -192,7 +223,17 @@ pub(super) fn leading_u64(bytes: &[u8]) -> u64 {
     if let Some(first) = bytes.first_chunk() {
         return u64::from_be_bytes(*first);
     }
-    bytes.iter().rfold(0, |number, byte| number >> 8 | u64::from(*byte) << 56)
+    // Two reads that may overlap cover the bytes. A loop would mispredict its end.
+    let shift = 64 - 8 * bytes.len() as u32;
+    if let (Some(first), Some(last)) = (bytes.first_chunk(), bytes.last_chunk()) {
+        let [first, last] = [first, last].map(|it| u64::from(u32::from_be_bytes(*it)));
+        return first << 32 | last << shift;
+    }
+    if let (Some(first), Some(last)) = (bytes.first_chunk(), bytes.last_chunk()) {
+        let [first, last] = [first, last].map(|it| u64::from(u16::from_be_bytes(*it)));
+        return first << 48 | last << shift;
+    }
+    bytes.first().map_or(0, |byte| u64::from(*byte) << 56)
 }
 
 #[inline]

@@ -294,6 +294,18 @@ impl LargeCollection {
         }
     }
 
+    /// Sets a member of a sorted set, unless it has that score already. Returns its old score.
+    pub(super) fn set_score(&mut self, member: Element<'_>) -> Option<f64> {
+        let (location, old) = self.elements.find(member);
+        let old_score = old.map(Element::score);
+        if let Some(by_score) = self.by_score.as_mut().filter(|_| old_score != Some(member.score()))
+        {
+            by_score.replace(&self.elements, old, Some(member));
+            self.elements.insert_or_replace(location, old_score.is_some(), member);
+        }
+        old_score
+    }
+
     /// Gives a field an expiry time, and also `value` if there is one. Without a value, an absent
     /// field stays absent. Returns whether the field exists now.
     #[inline(never)]

@@ -77,10 +77,18 @@ impl Sequence {
     #[inline]
     pub(super) fn find(&self, wanted: Element<'_>) -> (Location, Option<Element<'_>>) {
         let (sort_key, name) = (self.order.sort_key(wanted), wanted.name);
-        let (location, found) = self.find_in_page(self.page_of(sort_key, name), |element| {
-            (self.order.sort_key(element), element.name) >= (sort_key, name)
-        });
-        (location, found.filter(|found| found.has_name(name)))
+        #[cfg(any(test, feature = "testing"))]
+        super::testing::count_step();
+        let Some((block_index, page_index)) = self.page_of(sort_key, name) else {
+            return Default::default();
+        };
+        let is_before = |it: Element<'_>| (self.order.sort_key(it), it.name) < (sort_key, name);
+        // If the name decides the sort key, an element of that name is in the right place.
+        let is_hashed = matches!(self.order, Order::Hash(_));
+        let page = self.blocks[block_index].pages[page_index].elements();
+        let (offset_in_page, found) =
+            page.find_in_order(|it| is_hashed && it.has_name(name), is_before);
+        (Location { block_index, page_index, offset_in_page }, found.filter(|it| it.has_name(name)))
     }
 
     /// Like [`Self::find`], without the sort keys of the page's elements. The location is valid

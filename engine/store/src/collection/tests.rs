@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::block::Block;
-use super::element::{PackedElements, PackedScore};
+use super::element::{PackedElements, PackedScore, leading_u64};
 use super::page::Page;
 use super::{Collection, CollectionType, Editor, Element, Kind, OwnedCollection, SmallOrLarge};
 use crate::KeyHasher;
@@ -212,6 +212,15 @@ fn a_block_finds_the_same_page_whichever_pages_are_likely() {
     for likely in (0..6).flat_map(|start| (start + 1..=6).map(move |end| start..end)) {
         let found = (0..8).map(|key| block.search(likely.clone(), |page| page.sort_key <= key));
         assert!(found.eq([0, 0, 1, 2, 3, 4, 5, 5]), "{likely:?}");
+    }
+}
+
+#[test]
+fn leading_bytes_of_any_length_are_padded_with_zeros() {
+    for len in 0..10 {
+        let (bytes, mut padded) = (&b"\xf1234567\xf89"[..len], [0; 10]);
+        padded[..len].copy_from_slice(bytes);
+        assert_eq!(leading_u64(bytes).to_be_bytes(), padded[..8]);
     }
 }
 

@@ -163,6 +163,22 @@ impl<'a> Collection<'a> {
         prefetch_searches(&searches);
     }
 
+    /// Prefetches where members of large sorted sets are in the order by score, and where they
+    /// would be with a new score. Call [`Self::prefetch_all`] for the members first.
+    #[doc(hidden)]
+    pub fn prefetch_scores(members: impl Iterator<Item = (Self, &'a [u8], Option<f64>)>) {
+        let mut searches = SmallVec::<[_; 32]>::new();
+        for (set, name, new) in members {
+            let Some(index) = set.large.and_then(|it| it.by_score.as_ref()) else { continue };
+            for score in [set.score(name), new].into_iter().flatten() {
+                let value = &score.to_be_bytes();
+                let sort_key = index.sequence.order.sort_key(Element { name, value });
+                searches.push((index.sequence.likely_pages(sort_key), sort_key));
+            }
+        }
+        prefetch_searches(&searches);
+    }
+
     /// The index of a member of a sorted set.
     pub fn rank(self, name: &[u8]) -> Option<usize> {
         match self.large {

@@ -3,11 +3,15 @@
 use piccolo_command::spec::{Flags, Group};
 use piccolo_resp::{Args, Span};
 use piccolo_store::collection::Collection;
+use smallvec::SmallVec;
 
 use super::Clients;
 use super::batch::ParsedCommand;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
+
+/// A smaller sorted set is likely to be in the CPU's cache, where a prefetch only repeats a search.
+const PREFETCHED_INDEX_MEMBERS_MIN: usize = 16 << 10;
 
 impl Clients {
     /// Only a pipeline that begins with such a command is examined, so that others cost nothing per
@@ -40,6 +44,7 @@ fn prefetch_for_commands(slots: &Slots, input: &[u8], items: &[ParsedCommand], s
         items.iter().filter(|it| it.command.as_ref().is_ok_and(|it| it.group == Group::List));
     let keys = lists.filter_map(|item| item.key_location);
     slots.prefetch_collections(keys.filter_map(|it| Some((it.slot_index? as usize, it.hash))));
+    let mut members = SmallVec::<[_; 16]>::new();
     Collection::prefetch_all(items.iter().filter_map(|item| {
         let command = item.command.as_ref().ok().filter(|it| has_named_elements(it.group))?;
         let (key, args) = (item.key_location?, Args::new(input, item.spans_of(spans)));
@@ -53,6 +58,21 @@ fn prefetch_for_commands(slots: &Slots, input: &[u8], items: &[ParsedCommand], s
         };
         let names_element =
             command.flags.contains(Flags::FAST) && args.len() > 2 || command.name == "geoadd";
+        if command.group == Group::SortedSet
+            && names_element
+            && collection.len() >= PREFETCHED_INDEX_MEMBERS_MIN
+            && (command.is_write() || command.name.ends_with("rank"))
+        {
+            let score = || str::from_utf8(args.get(at - 1)).ok()?.parse().ok();
+            members.push((
+                collection,
+                args.get(at),
+                (command.name == "zadd").then(score).flatten(),
+            ));
+        }
         Some((collection, names_element.then(|| args.get(at))))
     }));
+    if !members.is_empty() {
+        Collection::prefetch_scores(members.drain(..));
+    }
 }
