@@ -69,14 +69,14 @@ fn a_node_that_returns_with_release_0_5_gets_no_patch_that_it_has_missed() {
     start_all(&mut world, 3);
     world.settle(60 * SECOND);
     assert_commands_work(&mut world, EDITS);
-    world.terminate(0);
-    world.drain(&[0]);
-    world.settle(60 * SECOND);
+    world.kill(0);
+    world.run(30 * SECOND);
     assert_commands_work(&mut world, EDITS);
     world.start(0, &StartMode::Join(vec![0, 1, 2]));
     world.settle(60 * SECOND);
     assert_commands_work(&mut world, EDITS);
     assert_eq!(opens_directories(&mut world, release), [true, false, false]);
+    assert!(!world.has_logged(0, "differs"), "{}", world.describe());
 }
 
 fn opens_directories(world: &mut World, release: Release) -> [bool; 3] {

@@ -296,6 +296,10 @@ impl<O: Observer> Replicas<O> {
             && match &message.body {
                 Body::Append { changes, .. } => changes.iter().any(has_new_records),
                 Body::Piece { records, .. } => is_new(records),
+                // After a withheld chunk, the node would install a snapshot with a hole.
+                Body::Close { .. } => self
+                    .group(message.slot)
+                    .is_some_and(|it| it.followers_needing_snapshot().any(|node| node == to)),
                 _ => false,
             };
         if withholds {

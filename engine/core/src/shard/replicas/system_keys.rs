@@ -37,7 +37,7 @@ pub(super) fn require_format_for_tables(wal: &mut WalBuffer, tables: &Tables, ha
 }
 
 /// The [required features](Record::required_features) of a change, and of intents that it stores.
-pub(super) fn features_of_change(mut records: &[u8]) -> u64 {
+pub(crate) fn features_of_change(mut records: &[u8]) -> u64 {
     let each = std::iter::from_fn(|| records::take_next(&mut records).ok()?);
     each.fold(0, |all, (database, record)| {
         let stored =

@@ -94,7 +94,7 @@ impl SnapshotSender {
         if let Some(diff) = self.diffs.get_mut(&(slot, from)).filter(|it| it.snapshot == snapshot)
             && let Some(group) = slots.group(slot)
         {
-            diff.on_answer(&env.context, group, answer);
+            diff.on_answer(env, group, from, answer);
         }
     }
 
