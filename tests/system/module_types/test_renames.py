@@ -86,7 +86,7 @@ class MovingKey:
         replies = client.call_all(expand(f"{self.reads}; EXPIRETIME @", key, 0))
         if self.name in {"hash", "set"}:
             # Each cluster orders these by its own hash function.
-            replies[0] = list(sorted(strings_of(replies[0])))
+            replies[0] = [*sorted(strings_of(replies[0]))]
         return replies
 
 
@@ -97,7 +97,9 @@ def expand(commands: str, key: str, number: int) -> list[list[str]]:
 
 def moving_keys() -> list[MovingKey]:
     field_ttl = f"HSETEX @ EXAT {EXPIRY} FIELDS 1 f v"
-    items = " ".join(map(str, range(2 * ELEMENTS)))
+    items = " ".join(map(str, range(-7000, 2 * ELEMENTS)))
+    # A filter stores only the blocks that have items.
+    blocks = "BF.INSERT @ CAPACITY 9000000 ITEMS " + " ".join(map(str, range(-7000, 0)))
     return [
         MovingKey("hash", field_ttl, "HSET @ # #~", "HGETALL @; HEXPIRETIME @ FIELDS 2 f 1"),
         MovingKey("list", "RPUSH @ last", "LPUSH @ #~", "LRANGE @ 0 -1"),
@@ -105,7 +107,7 @@ def moving_keys() -> list[MovingKey]:
         MovingKey("zset", "ZADD @ 0 0", "ZADD @ -# #~", "ZRANGE @ 0 -1 WITHSCORES"),
         MovingKey("stream", "XGROUP CREATE @ g 0 MKSTREAM", "XADD @ # f #~", "XRANGE @ - +"),
         MovingKey("document", "JSON.SET @ $ []", 'JSON.ARRAPPEND @ $ "#~"', "JSON.GET @"),
-        MovingKey("filter", "BF.RESERVE @ 0.01 2000000", "BF.ADD @ #", f"BF.MEXISTS @ {items}"),
+        MovingKey("filter", blocks, "BF.ADD @ #", f"BF.MEXISTS @ {items}"),
         # A backup scans the slot of so long a value again.
         MovingKey("string", "SETRANGE @ 15000000 x", "APPEND @ #~", "GET @"),
     ]
@@ -152,7 +154,10 @@ def moving(keys: Sequence[MovingKey], nodes: Sequence[Node]) -> Iterator[Callabl
 
 
 def check(keys: list[MovingKey], positions: list[int], nodes: Sequence[Node], model: Node) -> None:
-    with contextlib.closing(nodes[0].connect()) as client, contextlib.closing(model.connect()) as it:
+    with (
+        contextlib.closing(nodes[0].connect()) as client,
+        contextlib.closing(model.connect()) as it,
+    ):
         for key, position in zip(keys, positions, strict=True):
             key.check(client, it, position)
         assert client.call("DBSIZE") == b"%d" % len(keys)

@@ -51,7 +51,12 @@ const FIXTURES: [Fixture; 8] = [
     STRING,
     ("XADD a #-1 f ~", "XGROUP CREATE a g 3", "XRANGE @ - +; XINFO GROUPS @"),
     ("JSON.MERGE a $ {\"#\":\"~\"}", "JSON.SET a $.last 1", "JSON.GET @"),
-    ("BF.INSERT a CAPACITY 2000000 ITEMS #", "BF.ADD a last", "BF.MEXISTS @ 1 last no; BF.INFO @"),
+    // A filter stores only the blocks that have items.
+    (
+        "EVAL for\ti=1,300\tdo\tredis.call('BF.INSERT','a','CAPACITY',9e6,'ITEMS',i..':#')end 1 a",
+        "BF.ADD a last",
+        "BF.MEXISTS @ 1:1 300:22 last no; BF.INFO @",
+    ),
 ];
 
 /// Runs until a client has the replies to all its commands, and calls `observe` after each round.
@@ -172,14 +177,14 @@ fn a_value_of_any_type_is_replicated_before_its_commit_and_never_buffered() {
 }
 
 #[test]
-fn no_command_that_stores_a_large_value_buffers_it() {
+fn other_commands_that_write_a_value_in_pages_do_not_buffer_it() {
     for (fixture, lines) in [
         (LIST, "RENAMENX a k"),
         (LIST, "COPY a k"),
-        (LIST, "MULTI; SORT a ALPHA STORE k; GET b; EXEC"),
+        (LIST, "MULTI; SORT a BY nosort GET # GET {b}* STORE k; EXEC"),
         (LIST, "EVAL return(redis.call('RENAME','a','k')) 0"),
         (SET, "MULTI; SUNIONSTORE k a b; EXEC"),
-        (SORTED_SET, "MULTI; ZRANGESTORE k a 0 -1; EXEC"),
+        (SORTED_SET, "MULTI; ZUNIONSTORE k 2 a b; EXEC"),
         (STRING, "BITOP NOT k a"),
     ] {
         let mut cluster = filled(fixture);
