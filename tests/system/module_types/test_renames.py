@@ -45,7 +45,8 @@ class MovingKey:
     position: int = 0
 
     def create(self, client: Client, key: str) -> None:
-        client.call_all(expand(self.setup, key, 0))
+        for command in expand(self.setup, key, 0):
+            client.call(*command)
         for number in range(1, ELEMENTS + 1):
             client.call_all(expand(self.edit, key, number))
         client.call("EXPIREAT", key, EXPIRY)
@@ -99,7 +100,8 @@ def moving_keys() -> list[MovingKey]:
     field_ttl = f"HSETEX @ EXAT {EXPIRY} FIELDS 1 f v"
     items = " ".join(map(str, range(-7000, 2 * ELEMENTS)))
     # A filter stores only the blocks that have items.
-    blocks = "BF.INSERT @ CAPACITY 9000000 ITEMS " + " ".join(map(str, range(-7000, 0)))
+    batches = (" ".join(map(str, range(it, it + 200))) for it in range(-7000, 0, 200))
+    blocks = "; ".join(f"BF.INSERT @ CAPACITY 9000000 ITEMS {it}" for it in batches)
     return [
         MovingKey("hash", field_ttl, "HSET @ # #~", "HGETALL @; HEXPIRETIME @ FIELDS 2 f 1"),
         MovingKey("list", "RPUSH @ last", "LPUSH @ #~", "LRANGE @ 0 -1"),
