@@ -1,6 +1,8 @@
 //! Tests and adds items. Changes are buffered until the command ends, so that each block is written
 //! once, and a command that exceeds a limit changes nothing.
 
+use std::collections::BTreeSet;
+
 use piccolo_rdb::bloom::{HASHES_MAX, Header};
 use piccolo_store::collection::{Collection, CollectionType, Editor};
 
@@ -67,8 +69,9 @@ impl<'a> Filter<'a> {
             return Ok(());
         }
         let mut trial = Self::open(self.stored, self.changes.header.clone(), 0);
-        let mut changed = BlockSet::default();
-        for item in items {
+        let (mut changed, mut seen) = (BlockSet::default(), BTreeSet::new());
+        // The trial sets no bits, so a repeated item would count again, and might add a layer.
+        for item in items.filter(|item| seen.insert(*item)) {
             // Adding the items reports the other errors.
             let Ok(bits) = trial.count_if_new(item) else { break };
             for bit in bits.into_iter().flatten() {
