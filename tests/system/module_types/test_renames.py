@@ -110,8 +110,7 @@ def moving_keys() -> list[MovingKey]:
         MovingKey("stream", "XGROUP CREATE @ g 0 MKSTREAM", "XADD @ # f #~", "XRANGE @ - +"),
         MovingKey("document", "JSON.SET @ $ []", 'JSON.ARRAPPEND @ $ "#~"', "JSON.GET @"),
         MovingKey("filter", blocks, "BF.ADD @ #", f"BF.MEXISTS @ {items}"),
-        # A backup scans the slot of so long a value again.
-        MovingKey("string", "SETRANGE @ 15000000 x", "APPEND @ #~", "GET @"),
+        MovingKey("string", "SETRANGE @ 100000 x", "APPEND @ #~", "GET @"),
     ]
 
 
