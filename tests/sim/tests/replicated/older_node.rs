@@ -81,7 +81,8 @@ fn a_node_that_returns_with_release_0_5_gets_no_patch_that_it_has_missed() {
 
 fn opens_directories(world: &mut World, release: Release) -> [bool; 3] {
     [0, 1, 2].map(|host| {
-        let mut loader = WalLoader::new(world.drive(host).disk.fork(), "node").unwrap();
+        let mut loader =
+            WalLoader::new(world.drive(host).disk.fork(), "node").expect("a directory");
         loader.node_file.limit_format(release.directory_format).is_ok()
     })
 }
