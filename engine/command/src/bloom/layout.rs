@@ -23,7 +23,7 @@ const ADDED_ITEMS_NAME: &[u8] = &[0, 0];
 pub(super) const BLOCK_BYTES: usize = 128;
 
 /// A smaller filter is likely to be in the CPU's cache, where a prefetch only repeats a search.
-const PREFETCHED_FILTER_BYTES_MIN: usize = if cfg!(test) { 0 } else { 8 << 20 };
+const PREFETCHED_FILTER_BYTES_MIN: usize = if cfg!(test) { 1 } else { 8 << 20 };
 
 pub(super) type Block = [u8; BLOCK_BYTES];
 

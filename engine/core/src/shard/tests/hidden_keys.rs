@@ -330,12 +330,16 @@ fn a_new_leader_commits_the_value_of_an_intent() {
         system.any(|(_, table)| table.len() > 1)
     }));
     let pipes = [requests(C, A), requests(C, B)];
-    pipes.into_iter().for_each(|it| cluster.pause(it));
+    for pipe in pipes {
+        cluster.pause(pipe);
+    }
     cluster.run();
     cluster.transfer(A, B);
     cluster.wait(TICK);
     assert_eq!(hidden_keys(&mut cluster, B).len(), 1);
-    pipes.into_iter().for_each(|it| cluster.unpause(it));
+    for pipe in pipes {
+        cluster.unpause(pipe);
+    }
     assert!(await_replies(&mut cluster, client, |_| {}).ends_with("*2 +OK +OK"));
     assert_nothing_is_left(&mut cluster);
     assert!(contents(&mut cluster, LIST, "k") == expected);
