@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_ring::group::Lane;
-use piccolo_schema::features::{PACKED_BATCHES, RELEASE_0_6, RENAMES};
+use piccolo_schema::features::{PACKED_BATCHES, RELEASE_0_6, RENAMES, has};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link;
 use piccolo_schema::link::Item;
@@ -161,12 +161,9 @@ impl Peers {
                 end.unanswered_since = None;
                 peer.update_lazy_link();
             }
-            if matches!(item, Item::Welcome(welcome) if welcome.features & RENAMES == 0) {
-                self.on_old_release.insert(node);
-            }
-            if matches!(item, Item::Welcome(welcome) if welcome.features & RELEASE_0_6 == 0) {
-                self.on_earlier_release.insert(node);
-            }
+            let lacks = |wanted| matches!(item, Item::Welcome(it) if !has(it.features, wanted));
+            self.on_old_release.extend(lacks(RENAMES).then_some(node));
+            self.on_earlier_release.extend(lacks(RENAMES | RELEASE_0_6).then_some(node));
             if let Item::Welcome(welcome) = item
                 && let Some(peer) = self.nodes.find_mut(node)
             {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use piccolo_ring::group::{ANY_RING, Cursor, Step};
-use piccolo_schema::features::{RENAMES, SUPPORTED};
+use piccolo_schema::features::{RELEASE_0_6, RENAMES, SUPPORTED};
 use piccolo_schema::ids::NodeId;
 
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests, slot};
@@ -71,8 +71,12 @@ fn the_value_is_sent_while_a_member_lacks_the_feature() {
 /// The feature check ignores a member that seems dead, and the backlog outlives that check.
 #[test]
 fn a_follower_without_the_feature_gets_a_snapshot_and_no_new_record_from_the_backlog() {
-    let commands = ["RENAME {k}a {k}b", "HSETEX {k}h EX 100 FIELDS 1 f v"];
-    let cases = commands.map(|it| [(SUPPORTED, it), (SUPPORTED & !RENAMES, it)]);
+    let commands = [
+        (RENAMES, "RENAME {k}a {k}b"),
+        (RENAMES, "HSETEX {k}h EX 100 FIELDS 1 f v"),
+        (RELEASE_0_6, "ZADD {k}z 1 a 2 b 3 c 4 d; ZPOPMIN {k}z 3"),
+    ];
+    let cases = commands.map(|(feature, it)| [(SUPPORTED, it), (SUPPORTED & !feature, it)]);
     for (features, command) in cases.concat() {
         let mut cluster = Cluster::with_paused(&[replies(C, A)]);
         cluster.resume_with_features(replies(C, A), features);
