@@ -40,15 +40,20 @@ pub(crate) struct Pages<'v> {
     range: Option<Vec<u8>>,
     cursor: Option<u64>,
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl<'v> Pages<'v> {
     pub(crate) fn of(value: &'v Value) -> Self {
-        Self { bytes: PAGE_BYTES.get(), ..Self::growing(value) }
+        Self::with_bytes(value, PAGE_BYTES.get())
+    }
+
+    pub(crate) fn with_bytes(of: &'v Value, bytes: usize) -> Self {
+        Self { of, range: None, cursor: Some(0), bytes, bytes_max: bytes }
     }
 
     pub(crate) fn growing(of: &'v Value) -> Self {
-        Self { of, range: None, cursor: Some(0), bytes: FIRST_PAGE_BYTES.get() }
+        Self { bytes: FIRST_PAGE_BYTES.get(), ..Self::of(of) }
     }
 
     pub(crate) fn of_range(value: &'v Value, command: Vec<u8>) -> Self {
@@ -112,7 +117,7 @@ impl Values<'_> {
             None => Selection::Page(cursor),
         };
         let page = self.read_one(ValueRead::new(&pages.of.key, selection, pages.bytes)).await?;
-        (pages.cursor, pages.bytes) = (page.part.next, PAGE_BYTES.get().min(2 * pages.bytes));
+        (pages.cursor, pages.bytes) = (page.part.next, pages.bytes_max.min(2 * pages.bytes));
         // Only a slot that has lost the lock shows another type.
         if page.collection_type() == pages.of.collection_type() {
             Ok(Some(page))

@@ -38,6 +38,14 @@ pub(crate) const STRING_SET: Event = (b'$', "set");
 
 type Written = Result<(), AttemptError>;
 
+/// The length of the pages in which a collection is written. Each replica inserts a page in one
+/// turn, whose duration depends on the number of elements, so short elements get short pages.
+fn written_page_bytes(len: usize, bytes: usize) -> usize {
+    const ELEMENTS: usize = 1024;
+    const BYTES_MIN: usize = 24 << 10;
+    (bytes / len.max(1) * ELEMENTS).max(BYTES_MIN).min(PAGE_BYTES.get())
+}
+
 /// Where the bytes of a string are.
 #[derive(Clone, Copy)]
 enum StringSource<'a> {
@@ -64,10 +72,11 @@ impl Values<'_> {
         } else {
             Path::StoreInPages.count();
             let mut value = NewValue::begin(self, key, result.read().bytes()).await?;
+            let page_bytes = written_page_bytes(result.read().len(), result.read().bytes());
             let mut next = Some(0);
             while let Some(cursor) = next {
                 let operations;
-                (operations, next) = result.read().dump_page(cursor, PAGE_BYTES.get());
+                (operations, next) = result.read().dump_page(cursor, page_bytes);
                 value.write(self, encode_operations(kind, &operations, None)).await?;
             }
             value.end(self).await?;
@@ -104,7 +113,8 @@ impl Values<'_> {
             return self.apply_difference(key, new.kind, pages, new.expires).await;
         }
         let mut value = NewValue::begin(self, key, source.part.bytes).await?;
-        let mut pages = Pages::of(source);
+        let page_bytes = written_page_bytes(source.part.len, source.part.bytes);
+        let mut pages = Pages::with_bytes(source, page_bytes);
         while let Some(page) = self.next_page(&mut pages).await? {
             value.write(self, page.part.record).await?;
         }
