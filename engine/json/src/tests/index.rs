@@ -103,8 +103,8 @@ proptest! {
             list.edit_to(&model.to_list(capacity));
             check(Value::root(&list), model);
             // Its copy shares the table.
-            let members = Value::root(&before).members();
-            prop_assert!(members.into_iter().all(|it| Value::root(&before).member(&it.0).is_some()));
+            let root = Value::root(&before);
+            prop_assert!(root.members().all(|it| root.member(&it.0).is_some()));
         }
     }
 
