@@ -5,8 +5,8 @@
 # Cargo commands name no package where they can: another selection of packages enables other
 # features of the dependencies, and so rebuilds them.
 
-# CI runs one of this many parts. Keep each near 10 CPU minutes on a 2.0 GHz Xeon.
-readonly PARTS=8
+# CI runs one of this many parts. Keep each below 8 CPU minutes on a 2.0 GHz Xeon.
+readonly PARTS=12
 
 # Each release that a cluster can be upgraded from, and its commit.
 readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c 0.3.0:5a6d4eb1 0.4.0:4542c11f 0.5.0:c5476e6f)
@@ -57,7 +57,7 @@ build_tests() {
 
 test_program() { grep -m 1 "^$1"$'\t' "$scratch/tests" | cut -f 3; }
 
-# run_test TARGET ARGUMENT... runs a test program that the programs stage built. It bypasses cargo,
+# run_test TARGET ARGUMENT... runs a test program that `build_tests` has built. It bypasses cargo,
 # whose lock a background stage may hold for minutes, and fails if its filters select no test.
 run_test() {
   local folder program
@@ -82,12 +82,16 @@ pytest_with_mounts() {
 
 group build
 
-stage programs always build "builds the optimized programs and the test programs"
+stage test-programs always build "builds the test programs"
+stage_test_programs() {
+  if grep -qx system <<<"$(selected nodes)"; then cargo build --locked -p piccolo-rust-clients; fi
+  build_tests
+}
+
+stage programs always build "builds the optimized programs"
 stage_programs() {
   cargo build --locked --profile "$profile" --bins --features piccolo-engine/shard-count \
     -p piccolo-engine -p piccolo-loadgen -p piccolo-cerializer
-  if grep -qx system <<<"$(selected nodes)"; then cargo build --locked -p piccolo-rust-clients; fi
-  build_tests
 }
 
 group checks
@@ -134,7 +138,7 @@ stage_shell() {
     xargs -0 "$target/python/bin/shellcheck" --external-sources
 }
 
-stage documentation always cargo "rustdoc without warnings"
+stage documentation 9 cargo "rustdoc without warnings"
 stage_documentation() {
   RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items
 }
@@ -172,7 +176,7 @@ stage_supply() {
   git diff --quiet -- tests/supply.txt || echo "tests/supply.txt has changed: commit it"
 }
 
-stage valgrind 5 cpu "memcheck on the store and the script interpreter"
+stage valgrind 10 cpu "memcheck on the store and the script interpreter"
 stage_valgrind() {
   need valgrind
   build_tests
@@ -223,13 +227,13 @@ stage_rest() {
   pytest tests/system/rest
 }
 
-stage verify 5 nodes "the models of verify, and loadgen's reports in Chromium"
+stage verify 10 nodes "the models of verify, and loadgen's reports in Chromium"
 stage_verify() {
   need redis-server chromium node
   pytest tests/system/loadgen
 }
 
-stage local-reads 3 nodes "no stale read at followers or in a cache during faults (root)"
+stage local-reads 9 nodes "no stale read at followers or in a cache during faults (root)"
 stage_local_reads() {
   need_root
   need cc ip
@@ -237,7 +241,7 @@ stage_local_reads() {
   pytest -s tests/system/load/test_local_reads.py tests/system/load/test_cache.py
 }
 
-stage guide 4 nodes "tests/system/guide: the examples of the guide (root)"
+stage guide 9 nodes "tests/system/guide: the examples of the guide (root)"
 stage_guide() {
   need_root
   need "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
@@ -254,33 +258,33 @@ stage_follow() {
   pytest tests/system/follow
 }
 
-stage backup-storage 1 nodes "tests/system/backup_storage: backups in S3, directories and pipes"
+stage backup-storage 8 nodes "tests/system/backup_storage: backups in S3, directories and pipes"
 stage_backup_storage() {
   need curl openssl "$PICCOLO_WEED"
   pytest tests/system/backup_storage
 }
 
-stage power-cuts 3 nodes "power cuts, full and lost disks on ext4 (root)"
+stage power-cuts 9 nodes "power cuts, full and lost disks on ext4 (root)"
 stage_power_cuts() { pytest_with_mounts tests/system/power_cuts; }
 
-stage administration 5 nodes "SWAPDB, TLS suites, syslog, signals and the entry point (root)"
+stage administration 10 nodes "SWAPDB, TLS suites, syslog, signals and the entry point (root)"
 stage_administration() {
   need openssl setpriv ip
   pytest_with_mounts tests/system/administration
 }
 
-stage rdb-file 2 nodes "saves of dump.rdb: Redis' routines, kills and full disks (root)"
+stage rdb-file 8 nodes "saves of dump.rdb: Redis' routines, kills and full disks (root)"
 stage_rdb_file() {
   need redis-cli "$PICCOLO_VALKEY"
   pytest_with_mounts tests/system/rdb_file
 }
 
-stage module-types 7 nodes "documents and Bloom filters against models, under faults (root)"
+stage module-types 11 nodes "documents and Bloom filters against models, under faults (root)"
 stage_module_types() {
   pytest_with_mounts tests/system/module_types --ignore tests/system/module_types/test_upgrade.py
 }
 
-stage memory-limit 1 nodes "1 GB of writes and restarts within a cgroup's 256 MiB (root)"
+stage memory-limit 8 nodes "1 GB of writes and restarts within a cgroup's 256 MiB (root)"
 stage_memory_limit() {
   need unshare
   need_root
@@ -643,7 +647,7 @@ stage_instructions() {
   python3 -m tests.bench.instructions "$target/$profile/shard_count"
 }
 
-stage growth 6 nodes "instructions and WAL bytes of each command, at two sizes"
+stage growth 11 nodes "instructions and WAL bytes of each command, at two sizes"
 stage_growth() {
   need valgrind cc
   local options=()

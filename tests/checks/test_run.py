@@ -10,11 +10,12 @@ import pytest
 from tests.harness.project import ROOT
 
 STAGES = """
-readonly PARTS=2
+readonly PARTS=12
 group all
+stage test-programs always build ""; stage_test_programs() { :; }
 stage programs always build ""; stage_programs() { :; }
 stage even 0 nodes ""; stage_even() { :; }
-stage odd 1 cargo ""; stage_odd() { :; }
+stage odd 11 cargo ""; stage_odd() { :; }
 stage fails full cpu ""; stage_fails() { echo why >&2; false; echo continued; }
 stage spins full cpu ""
 stage_spins() { python3 -c $'import time\\nwhile time.process_time() < 1.2: sum(range(99999))'; }
@@ -39,16 +40,17 @@ def shell(command):
 @pytest.mark.parametrize(
     ("command", "stages"),
     [
-        ("tests/run", "programs even odd"),
-        ("PICCOLO_ROTATION=4 tests/run --rotate", "programs even"),
-        ("PICCOLO_ROTATION=5 tests/run --rotate", "programs odd"),
+        ("tests/run", "test-programs programs even odd"),
+        ("PICCOLO_ROTATION=24 tests/run --rotate", "test-programs programs even"),
+        ("PICCOLO_ROTATION=23 tests/run --rotate", "test-programs programs odd"),
+        ("PICCOLO_ROTATION=1 tests/run --rotate", "test-programs programs"),
         ("PICCOLO_ROTATION=4 tests/run --rotate odd", "odd"),
-        ("tests/run --rotate --full", "programs even fails spins odd"),
+        ("tests/run --rotate --full", "test-programs programs even fails spins odd"),
         ("PICCOLO_ROTATION=x tests/run --rotate", ""),
     ],
 )
 def test_the_arguments_and_the_rotation_select_the_stages(command, stages):
-    assert re.findall(r"(?m)^(\w+) +(?:ok|FAILED) ", shell(command).stdout) == stages.split()
+    assert re.findall(r"(?m)^(\S+) +(?:ok|FAILED) ", shell(command).stdout) == stages.split()
 
 
 def test_code_changes_the_rotation_and_markdown_does_not():
