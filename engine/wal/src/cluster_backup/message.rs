@@ -26,6 +26,13 @@ pub const CLUSTER_QUERY: [&[u8]; 2] = [b"GET", b"CLUSTER"];
 /// The arguments for which both commands reply as `CONFIG GET` does for the settings of a backup.
 /// A user that may run `CONFIG GET` could also read `requirepass`.
 pub const SETTINGS_QUERY: [&[u8]; 2] = [b"GET", b"SETTINGS"];
+/// The arguments with which `PICCOLO.BACKUP` says whether the setting `read-only` is in force.
+///
+/// The reply is 0 unless no leader executes writes and every command across slots has ended.
+/// Otherwise it is a positive number, which changes if the setting was off in between. While a
+/// member is too old to obey the setting, the reply is `ERR`.
+#[doc(hidden)]
+pub const READ_ONLY_QUERY: [&[u8]; 2] = [b"GET", b"READ-ONLY"];
 /// The settings that a restore of release 0.4.0 can store. The table of settings has the current
 /// ones.
 pub const RESTORED_SETTINGS: &[&str] = &[
