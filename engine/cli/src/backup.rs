@@ -31,6 +31,7 @@ mod s3;
 mod sections;
 mod selection;
 mod store;
+pub(crate) mod stored;
 mod streams;
 pub(crate) mod take;
 mod target;
@@ -171,7 +172,9 @@ pub fn restore(flags: &RestoreFlags, out: &mut dyn Write) -> Result<(), BackupEr
     if flags.time.list {
         return recording::list(&location, out);
     }
-    let reader = recording::open(&location, flags).and_then(verify).map_err(untouched)?;
+    let wants_cluster_state = flags.options.users || flags.options.settings;
+    let reader = recording::open(&location, flags.time.until, wants_cluster_state);
+    let reader = reader.and_then(verify).map_err(untouched)?;
     if !flags.check {
         return target::restore(&mut node, &reader, &flags.options, out);
     }

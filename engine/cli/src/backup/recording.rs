@@ -26,7 +26,7 @@ use super::location::Location;
 use super::reader::Reader;
 use super::sections::SectionKind;
 use super::store::Store;
-use super::{BackupError, RestoreFlags, choice, histories};
+use super::{BackupError, choice, histories};
 use crate::import::progress::print_line;
 
 #[derive(Args, Debug, Clone)]
@@ -50,7 +50,7 @@ pub(super) struct TimeFlags {
     /// Restore what `backup --follow` has recorded up to a time like 2026-05-04T09:30:00Z, or
     /// `latest`
     #[arg(long, value_name = "TIME")]
-    until: Option<Until>,
+    pub(super) until: Option<Until>,
     /// Only show the backups, recorded times, gaps and flushes of a directory or prefix
     #[arg(long, conflicts_with_all = ["until", "check"])]
     pub(super) list: bool,
@@ -71,9 +71,13 @@ pub(super) fn list(location: &Location, out: &mut dyn Write) -> Result<(), Backu
     Ok(())
 }
 
-/// Opens the backup at `location`, or makes one of the time that the flags name.
-pub(super) fn open(location: &Location, flags: &RestoreFlags) -> Result<Reader, BackupError> {
-    let Some(until) = flags.time.until else { return open_full_backup(location) };
+/// Opens the backup at `location`, or makes one of the time `until`.
+pub(super) fn open(
+    location: &Location,
+    until: Option<Until>,
+    wants_cluster_state: bool,
+) -> Result<Reader, BackupError> {
+    let Some(until) = until else { return open_full_backup(location) };
     let store = location.store("--until")?;
     let timeline = Timeline::read(store)?;
     let (backup, time) =
@@ -82,7 +86,6 @@ pub(super) fn open(location: &Location, flags: &RestoreFlags) -> Result<Reader, 
         Until::Latest => choice::check_latest(store, &timeline, backup)?,
         Until::Time(time) => choice::check_time(store, &timeline, time)?,
     }
-    let wants_cluster_state = flags.options.users || flags.options.settings;
     let reader = merge::merge(store, backup, timeline.linked(backup), time, wants_cluster_state)?;
     print_line(&format!("using the state of {}", time::format(reader.manifest.time)));
     if matches!(until, Until::Latest) && timeline.backups.iter().any(|it| it.time > time) {

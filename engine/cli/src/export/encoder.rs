@@ -3,7 +3,6 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use piccolo_command::{luau_extension_line, server_global_line};
 use piccolo_rdb::encode::{self, ExpiringHash};
 use piccolo_rdb::module::{VALUE_TYPE, write_document, write_filter};
 use piccolo_rdb::stream::{Idempotence, State};
@@ -12,6 +11,7 @@ use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{CollectionType, Element, Kind};
 
 use super::collection::Collection;
+use super::library_obstacles;
 use super::module::{is_too_deep_for_redis, read_document, read_filter};
 use super::replay::{Key, Value};
 use super::report::{Droppable, Obstacle, Report};
@@ -36,7 +36,7 @@ impl Target {
 pub(super) struct Encoder<'a, W> {
     target: &'a Target,
     directory: &'a Path,
-    /// The time of the snapshot. What has expired by then is left out.
+    /// What has expired by this time is left out.
     now: UnixMillis,
     out: Writer<W>,
     report: Report,
@@ -56,13 +56,8 @@ impl<'a, W: Write> Encoder<'a, W> {
         }
         report.library_count = libraries.len();
         for code in libraries {
-            if let Some(line) = luau_extension_line(code) {
-                report.refuse_library(code, line, Obstacle::LuauSyntax);
-            }
-            if let Some(line) = server_global_line(code)
-                && target.format() != Format::Valkey9
-            {
-                report.refuse_library(code, line, Obstacle::ServerGlobal);
+            for (obstacle, line) in library_obstacles(code, target.format() == Format::Valkey9) {
+                report.refuse_library(code, line, obstacle);
             }
         }
         let out = Writer::new(sink, target.format(), now.0 / 1000, libraries)?;
@@ -71,7 +66,10 @@ impl<'a, W: Write> Encoder<'a, W> {
 
     pub(super) fn add(&mut self, key: Key<'_>, value: Value<'_>) -> io::Result<()> {
         match value {
-            _ if key.expires.is_some_and(|at| at <= self.now) => Ok(()),
+            _ if key.expires.is_some_and(|at| at <= self.now) => {
+                self.report.expired_count += 1;
+                Ok(())
+            }
             Value::String { bytes, meta } => self.add_string(key, &bytes, !meta.is_empty()),
             Value::Collection(mut it) => match it.kind {
                 CollectionType::Stream => self.add_stream(key, &mut it),
@@ -147,6 +145,12 @@ impl<'a, W: Write> Encoder<'a, W> {
             Ok(())
         })?;
         if count == 0 {
+            let mut has_expired_fields = false;
+            collection.visit(UnixMillis(0), |_, _| {
+                has_expired_fields = true;
+                Ok(())
+            })?;
+            self.report.expired_count += usize::from(has_expired_fields);
             return Ok(());
         }
         let expiring = last.and_then(|last| self.expiring_hash(key, first, last.0));

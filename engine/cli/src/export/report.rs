@@ -31,7 +31,7 @@ pub(super) enum Droppable {
 
 /// A property of a key or library that keeps it from being written as it is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Obstacle {
+pub(crate) enum Obstacle {
     Database,
     ContentType,
     FieldTtl,
@@ -49,7 +49,7 @@ pub(super) enum Obstacle {
 
 impl Obstacle {
     /// What the keys have, and what the user can do.
-    fn text(self) -> [&'static str; 2] {
+    pub(crate) fn text(self) -> [&'static str; 2] {
         match self {
             Self::Database => {
                 ["in a database that it lacks", "give it `databases 32`, and add --databases 32"]
@@ -95,6 +95,7 @@ impl Obstacle {
 pub(super) struct Report {
     pub(super) key_count: usize,
     pub(super) keys_with_ttl: usize,
+    pub(super) expired_count: usize,
     pub(super) library_count: usize,
     /// The number of keys or libraries that `--drop` has affected.
     pub(super) dropped: BTreeMap<Droppable, usize>,

@@ -12,7 +12,7 @@ const CLOCK_SKEW_MILLIS_MAX: u64 = 300_000;
 
 /// The argument of `--until`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Until {
+pub(crate) enum Until {
     Time(UnixMillis),
     Latest,
 }
@@ -32,7 +32,7 @@ impl FromStr for Until {
     }
 }
 
-pub(in crate::backup) fn format(time: UnixMillis) -> String {
+pub(crate) fn format(time: UnixMillis) -> String {
     format!("{:.3}", Timestamp::from_millisecond(time.0 as i64).unwrap_or(Timestamp::MAX))
 }
 
