@@ -1,0 +1,1 @@
+"""`piccolo import --follow` with a Piccolo as its source."""
