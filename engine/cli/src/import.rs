@@ -16,6 +16,7 @@ mod mode;
 pub(crate) mod progress;
 pub(crate) mod remote;
 mod sides;
+mod signals;
 mod source;
 pub mod startup;
 pub(crate) mod target_cluster;

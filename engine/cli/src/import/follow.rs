@@ -22,7 +22,6 @@ mod receiver;
 mod replica;
 mod restore;
 mod session;
-mod signals;
 mod snapshot;
 mod spool;
 mod streams;
@@ -39,10 +38,10 @@ pub(super) use self::link::LinkFlags;
 use self::replica::Replica;
 pub(super) use self::restore::restore_expiry;
 use self::session::Session;
-use self::signals::Signals;
 use super::error::FollowError;
 use super::progress::print_line;
 use super::sides::Sides;
+use super::signals::Signals;
 use crate::deadline::pause;
 
 /// Each restart makes the source fork, so a cause that recurs ends the command.

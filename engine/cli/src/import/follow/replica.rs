@@ -11,7 +11,6 @@ use super::link::{LinkFlags, Position};
 use super::modules::SourceModules;
 use super::now;
 use super::receiver::{Received, Receiver, Sample};
-use super::signals::Signals;
 use super::snapshot::Snapshot;
 use super::topology::SourceShard;
 use super::translate::{Action, Translator, Write};
@@ -21,6 +20,7 @@ use crate::import::error::FollowError;
 use crate::import::progress::{print_line, unix_millis};
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::sides::Sides;
+use crate::import::signals::Signals;
 use crate::import::source::slots::Slots;
 use crate::import::verify::CLOCK_SKEW_MILLIS_MAX;
 

@@ -9,11 +9,11 @@ use piccolo_text::plural::count_phrase;
 use super::lag::LagTrend;
 use super::replica::{Phase, Replica};
 use super::restore::restore_expiry;
-use super::signals::Signals;
 use super::{Options, left_behind, now, streams, topology};
 use crate::import::error::FollowError;
 use crate::import::progress::{StatusLine, print_line};
 use crate::import::sides::Sides;
+use crate::import::signals::Signals;
 use crate::import::verify;
 
 /// Below this lag, the target counts as in sync.
