@@ -80,7 +80,8 @@ fn get_header_rejecting_repeats(
 pub fn headers(meta: &[u8]) -> (HeaderValue, Option<HeaderValue>) {
     let mut lines = meta.split(|&byte| byte == b'\n');
     let mut next = || {
-        let line = lines.next().filter(|line| !line.is_empty())?;
+        // HTTP/2 clients reject a response if a value starts or ends with a space or a tab.
+        let line = lines.next().map(<[u8]>::trim_ascii).filter(|line| !line.is_empty())?;
         HeaderValue::from_bytes(line).ok()
     };
     let content_type = next().unwrap_or(DEFAULT_CONTENT_TYPE);
@@ -143,6 +144,12 @@ mod tests {
         let both = [("content-type", long.as_str()), ("content-encoding", "gzip")];
         assert_eq!(stored_meta(&both), Err(BadMeta));
         assert_eq!(stored_meta(&[("content-type", "a/b"), ("content-type", "a/c")]), Err(BadMeta));
+    }
+
+    #[test]
+    fn a_header_has_no_control_characters_and_no_surrounding_whitespace() {
+        assert_eq!(headers(b"a/b\rx: y\ng\0zip"), (DEFAULT_CONTENT_TYPE, None));
+        assert_eq!(headers(b" a/b\t\n \nx: y"), (HeaderValue::from_static("a/b"), None));
     }
 
     proptest! {
