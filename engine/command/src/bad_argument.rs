@@ -6,6 +6,7 @@ pub(super) mod json;
 pub(super) mod streams;
 
 use piccolo_resp::{Reply, number};
+use piccolo_schema::limits::META_BYTES_MAX;
 use piccolo_store::collection::CollectionError;
 use streams::BadStreamArgument;
 
@@ -41,6 +42,8 @@ pub(super) enum BadArgument {
     OffsetOutOfRange,
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     StringTooLong,
+    #[error("ERR metadata is limited to {META_BYTES_MAX} bytes")]
+    MetadataTooLong,
     #[error("ERR bit offset is not an integer or out of range")]
     InvalidBitOffset,
     /// A bit would be written beyond the maximum length of a value; holds that length, in bytes.

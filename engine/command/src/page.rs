@@ -54,10 +54,10 @@ const SUMMARIZED: &str = "\
     cluster|addslotsrange cluster|count-failure-reports cluster|delslots cluster|delslotsrange \
     cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicas \
     cluster|replicate cluster|reset cluster|setslot cluster|slaves config|set function|kill \
-    lastsave monitor piccolo.backup piccolo.dump piccolo.json.del piccolo.json.get \
-    piccolo.json.merge piccolo.json.patch piccolo.json.set piccolo.restore readonly readwrite save \
-    script|flush script|kill script|load sentinel|ckquorum sentinel|get-master-addr-by-name \
-    sentinel|master sentinel|masters sentinel|sentinels";
+    lastsave monitor piccolo.backup piccolo.dump piccolo.getmeta piccolo.json.del piccolo.json.get \
+    piccolo.json.merge piccolo.json.patch piccolo.json.set piccolo.restore piccolo.setwithmeta \
+    readonly readwrite save script|flush script|kill script|load sentinel|ckquorum \
+    sentinel|get-master-addr-by-name sentinel|master sentinel|masters sentinel|sentinels";
 
 /// The page as Markdown.
 pub fn page() -> String {

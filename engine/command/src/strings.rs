@@ -2,6 +2,7 @@
 
 pub(super) mod increx;
 pub(super) mod lcs;
+pub(super) mod metadata;
 pub(super) mod msetex;
 
 use piccolo_resp::{Args, Reply};

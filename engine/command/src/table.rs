@@ -43,6 +43,7 @@ use super::{
 /// The rows of each data type are defined next to its handlers.
 const COMMAND_TABLES: &[&[Row]] = &[
     BASIC,
+    strings::metadata::ROWS,
     bits::ROWS,
     hashes::ROWS,
     field_expiry::ROWS,

@@ -74,6 +74,7 @@ SWEEPS = ["DBSIZE", "KEYS *", "SCAN 0 COUNT 100", "SCAN 0 MATCH x* COUNT 10000",
 
 SMALL_READS = """
 STRLEN @string
+PICCOLO.GETMETA @string
 GETRANGE @string 5 9
 SUBSTR @string -9 -5
 GETBIT @string $mid
@@ -194,6 +195,7 @@ SMALL_WRITES = """
 SET !string x
 SETEX !hash 90000 x
 PSETEX !list 90000000 x
+PICCOLO.SETWITHMETA !string x text/plain
 MSET !list x !New x
 MSETEX 2 !list x !New x EX 90000
 APPEND @string x; APPEND @string x

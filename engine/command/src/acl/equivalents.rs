@@ -8,15 +8,17 @@ use crate::spec::{Command, Flags};
 
 /// Each of Piccolo's commands, and the Redis commands with its effect. SYNC and PSYNC do not count,
 /// because a server that disables replication still needs backups.
-pub(super) const EQUIVALENTS: [(&str, &[&str]); 8] = [
+pub(super) const EQUIVALENTS: [(&str, &[&str]); 10] = [
     ("piccolo.backup", &["dump"]),
     ("piccolo.dump", &["dump"]),
+    ("piccolo.getmeta", &["get"]),
     ("piccolo.json.del", &["json.del"]),
     ("piccolo.json.get", &["json.get"]),
     ("piccolo.json.merge", &["json.merge"]),
     ("piccolo.json.patch", &["json.set"]),
     ("piccolo.json.set", &["json.set"]),
     ("piccolo.restore", &["restore"]),
+    ("piccolo.setwithmeta", &["set"]),
 ];
 
 /// The options of a write at a JSON Pointer, and the Redis commands with their effects.

@@ -155,7 +155,7 @@ fn each_of_piccolos_own_commands_obeys_the_denial_of_its_equivalents() {
                 (format!("+{own} -{name}"), true),
                 (format!("+@all -{name} +{own}"), true),
                 ("+@all -sync -psync".to_owned(), true),
-                ("+@admin +@json +@read".to_owned(), true),
+                ("+@admin +@json +@read +@string".to_owned(), true),
             ] {
                 let is_allowed = user(&rules).unwrap().check_command(command, b"k").is_ok();
                 assert_eq!(is_allowed, expected, "{own} with {rules}");

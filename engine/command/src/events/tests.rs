@@ -47,6 +47,7 @@ fn a_key_expires_before_the_command_that_overwrites_it() {
         ("PSETEX a 5 v", "new:a set:a expire:a"),
         ("SET b v PX 5", "new:b set:b expire:b"),
         ("SET c v PXAT 1", "new:c set:c expire:c expired:c"),
+        ("PICCOLO.SETWITHMETA d v a/b PXAT 2000000", "new:d set:d expire:d"),
     ];
     assert_events(&mut slot, &script);
     slot.now.0 += 5;

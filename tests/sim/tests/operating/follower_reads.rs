@@ -41,7 +41,7 @@ const PLAIN_READS: &str = "get @s; strlen @s; getrange @s 0 1; substr @s 0 1; mg
     xpending @x g; dump @x; piccolo.dump @h redis-7.0; json.get @j; json.mget @j @no $; \
     json.type @j; json.resp @j; json.strlen @j $; json.arrindex @j $ 1; json.arrlen @j; \
     json.objkeys @j $; json.objlen @j $; piccolo.json.get @j /0; bf.exists @f a; bf.mexists @f a; \
-    bf.card @f; bf.info @f; bf.debug @f; bf.scandump @f 0";
+    bf.card @f; bf.info @f; bf.debug @f; bf.scandump @f 0; piccolo.getmeta @s";
 
 struct Scenario {
     world: World,
