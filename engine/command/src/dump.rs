@@ -32,17 +32,17 @@ pub(super) const ROWS: &[Row] = commands! {
     "dump" 2 [READONLY MAY_TAKE_LONG] (1 1 1) Generic "2.6.0" slot!(dump),
         "Serialize the value of a key",
         tips: &[tip::NONDETERMINISTIC],
-        note: "See [DUMP and RESTORE](../operations/migration.md#dump-and-restore).";
+        note: "See [DUMP and RESTORE](../operations/moving-keys.md#dump-and-restore).";
     "piccolo.dump" 3 [READONLY MAY_TAKE_LONG] (1 1 1) Generic "7.0.0" slot!(dump),
         "Serialize the value of a key for a given server",
         requires: EXTENDED_COMMANDS | DUMP_FORMATS, tips: &[tip::NONDETERMINISTIC],
-        note: "See [DUMP and RESTORE](../operations/migration.md#dump-and-restore).";
+        note: "See [DUMP and RESTORE](../operations/moving-keys.md#dump-and-restore).";
     "restore" -4 [WRITE DENYOOM DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "2.6.0" slot!(restore),
         "Create a key from a serialized value",
         requires: EXTENDED_COMMANDS | FIELD_EXPIRY,
         key_flags: &["OW update"], event: Event::ByHandler,
         note: "`IDLETIME` and `FREQ` set the key's use count for eviction. `MERGE` \
-            [adds to a stream](../operations/migration.md#restoring-a-stream-in-parts).",
+            [adds to a stream](../operations/moving-keys.md#restoring-a-stream-in-parts).",
         order: Order::WRITE;
     "restore-asking" -4 [WRITE DENYOOM ASKING DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "3.0.0"
         slot!(restore),

@@ -33,7 +33,7 @@ pub(super) const ROWS: &[Row] = commands! {
         requires: EXTENDED_COMMANDS,
         key_flags: &["RW access delete", "RW access delete incomplete"],
         secrets: AUTH_OPTIONS, tips: &[tip::NONDETERMINISTIC],
-        note: "Not in scripts. See [MIGRATE](../operations/migration.md#migrate).";
+        note: "Not in scripts. See [MIGRATE](../operations/moving-keys.md#migrate).";
 };
 
 /// `host port key database timeout [COPY] [REPLACE] [AUTH password | AUTH2 user password]

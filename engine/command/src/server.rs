@@ -27,7 +27,7 @@ pub(crate) const ROWS: &[Row] = commands! {
     "sync" 1 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "1.0.0" Server(ServerCommand::Sync),
         "Send an RDB file of the whole cluster",
         requires: BACKUPS,
-        note: "Only for [`redis-cli --rdb`](../operations/migration.md#fetching-an-rdb-file), \
+        note: "Only for [`redis-cli --rdb`](../operations/moving-out.md#fetching-an-rdb-file), \
             not for replicas. Needs read access to all keys.";
     "replconf" -1 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "3.0.0"
         Server(ServerCommand::ReplConf),

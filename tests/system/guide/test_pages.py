@@ -3,6 +3,7 @@
 import re
 
 from tests.harness.project import ROOT
+from tests.harness.waiting import PATIENCE
 from tests.system.guide.reader import examples
 
 IN_PYTHON = """
@@ -91,7 +92,7 @@ def test_prometheus_finds_three_nodes_and_rest(reader):
 
 
 def test_redis_starts_on_an_export(reader):
-    export, serve = examples("operations/migration.md#moving-to-redis-or-valkey")[0].splitlines()
+    export, serve = examples("operations/moving-out.md#exporting-an-rdb-file")[0].splitlines()
     reader.starts("piccolo serve --create --requirepass PASSWORD")
     reader.types("redis-cli -p 7379 -a PASSWORD -n 31 SET k v")
     assert "exported 1 key " in reader.types(export)
@@ -99,8 +100,19 @@ def test_redis_starts_on_an_export(reader):
     assert reader.types("redis-cli -n 31 GET k") == "v"
 
 
+def test_redis_takes_over_from_a_running_cluster(reader):
+    follow, read_only = examples("operations/moving-out.md#moving-while-the-application-runs")[:2]
+    reader.starts("redis-server", ready="redis-cli PING")
+    reader.starts("piccolo serve --create")
+    mover = reader.starts(f"{follow} >log 2>&1", ready="grep '^in sync' log")
+    reader.types("redis-cli -e -p 7379 SET k v")
+    reader.types(read_only)
+    assert mover.wait(PATIENCE) == 0, reader.types("cat log")
+    assert reader.types("redis-cli GET k") == "v"
+
+
 def test_keys_go_back_to_redis(reader):
-    _, line = examples("operations/migration.md#moving-to-redis-or-valkey")
+    (line,) = examples("operations/moving-out.md#copying-into-a-running-server")
     reader.starts("redis-server", ready="redis-cli PING")
     reader.starts("piccolo serve --create --requirepass PASSWORD")
     reader.types("redis-cli -p 7379 -a PASSWORD -n 3 SET k v")
