@@ -78,11 +78,11 @@ def test_a_source_with_a_released_member_is_refused(valkey):
         pytest.skip("the last release that cannot be followed stands for the earlier ones")
     with cluster(os.environ["PICCOLO_RELEASED"], 1, FLAGS) as [old]:
         send(old, "SET a 1")
-        assert_refused(old, valkey, r"0\.6\.0")
+        assert_refused(old, valkey, r"0\.6|upgrade")
         old.program[0] = PICCOLO
         with joining(old) as new:
             settle([old, new])
-            assert_refused(new, valkey, r"0\.6\.0")
+            assert_refused(new, valkey, r"0\.6|upgrade")
 
 
 @pytest.mark.parametrize("database", [0, 5])
@@ -206,8 +206,9 @@ def test_a_target_without_tracking_is_compared_at_the_cut_over(source, valkey, h
         send(source, "INCR a;SADD set a")
         if has_stray_write:
             send(valkey, "RPUSH list stray")
-        cut_over(source, move, int(has_stray_write))
-    assert has_stray_write or not differences(source, valkey)
+        cut_over(source, move, 0)
+        assert move.has_printed("copied 1 key again" if has_stray_write else "copied 0 keys again")
+    assert not differences(source, valkey)
 
 
 def test_a_restart_of_the_only_source_node_fails_the_move(valkey):

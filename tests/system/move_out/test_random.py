@@ -58,7 +58,9 @@ class Scenario:
     def run(self):
         """Returns the exit code, and the seconds from the start of the cut-over to the exit."""
         # Faults begin once the move has passed the checks of its start.
-        assert until(PATIENCE, lambda: send(self.target, "DBSIZE") != b"0" or self._has_ended())
+        assert until(
+            PATIENCE, lambda: int(_answer(self.target, "DBSIZE") or 0) or self._has_ended()
+        )
         steps = [self.await_sync, self.kill_target, self.kill_target, self.flush, self.cancel]
         steps += [self.kill_source] * 3 * (len(self.sources) > 1)
         steps = self.random.sample(steps, self.random.randint(1, 3))
