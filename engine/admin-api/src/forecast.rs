@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+/// What to do if a slot that cannot be split fills a node.
+#[doc(hidden)]
+pub const SPREADING_ADVICE: &str =
+    "raise --max-memory, or spread the keys (docs/operations/spreading.md)";
+
 /// The reply of `GET /v1/cluster/forecast`: the cluster after some members have left.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -3,10 +3,14 @@
 use piccolo_text::plural::{abridged, count_phrase, join_names};
 use serde::{Deserialize, Serialize};
 
+use crate::forecast::SPREADING_ADVICE;
 use crate::verdict::{Finding, Grade, Verdict};
 
 /// The path of the probe that returns 200 while the node can serve clients.
 pub const SERVING_PROBE_PATH: &str = "/servez";
+
+const READ_ONLY: &str =
+    "the cluster is read-only, and refuses writes until `piccolo config set read-only no`";
 
 /// Why clients should use another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,13 +69,25 @@ pub struct ServiceStatus {
     /// The limits that clients of this node have reached within about a minute.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub client_limit_warnings: Vec<String>,
+    /// The setting `read-only` is on.
+    #[doc(hidden)]
+    pub is_read_only: bool,
+    /// While it is on: the live members that are too old to obey it.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ignoring_read_only: Vec<String>,
 }
 
 impl Verdict {
     /// Adds failing writes as the first `Degraded` findings. During the elections after an outage,
     /// replaces the advice to start more nodes. A client at a limit does not lower the grade.
     #[must_use]
-    pub fn with_service(mut self, service: &ServiceStatus) -> Self {
+    pub fn with_service(self, service: &ServiceStatus) -> Self {
+        self.with_service_given(service, true)
+    }
+
+    /// As [`Self::with_service`]. Advises no further node for a lack of memory unless `nodes_help`.
+    pub(crate) fn with_service_given(mut self, service: &ServiceStatus, nodes_help: bool) -> Self {
         let outages = self.findings.partition_point(|finding| finding.state == Grade::Down);
         if service.is_electing && outages > 0 {
             self.findings[0].text = "some slots are not served yet: a majority of the disks is \
@@ -83,16 +99,31 @@ impl Verdict {
             format!("writes to {slots} fail for lack of a second replica: start or add a node")
         });
         let out_of_memory = (!service.out_of_memory.is_empty()).then(|| {
+            let names = join_names(&abridged(&service.out_of_memory));
+            let advice = if nodes_help {
+                "raise --max-memory there, add nodes if \"capacity\" advises it, delete keys, or \
+                 give every node --evict allkeys-lru; `piccolo config set` overrides these flags \
+                 with maxmemory and maxmemory-policy"
+            } else {
+                &format!("more nodes will not help, so delete keys, {SPREADING_ADVICE}")
+            };
+            format!("writes fail with OOM at {names}: {advice}")
+        });
+        let ignored = (!service.ignoring_read_only.is_empty()).then(|| {
             format!(
-                "writes fail with OOM at {}: raise --max-memory there, add nodes if \"capacity\" \
-                 advises it, delete keys, or give every node --evict allkeys-lru; `piccolo \
-                 config set` overrides these flags with maxmemory and maxmemory-policy",
-                join_names(&abridged(&service.out_of_memory))
+                "writes may still succeed at {}, since releases before 0.6.0 ignore read-only: \
+                 upgrade or stop each such node",
+                join_names(&abridged(&service.ignoring_read_only))
             )
         });
-        for text in [out_of_memory, read_only].into_iter().flatten() {
+        for text in [ignored, out_of_memory, read_only].into_iter().flatten() {
             self.findings.insert(outages, Finding { state: Grade::Degraded, text });
             self.state = self.state.max(Grade::Degraded);
+        }
+        // A rolling restart during maintenance waits for `OK` after each node.
+        if service.is_read_only {
+            let faults = self.findings.partition_point(|finding| finding.state > Grade::Ok);
+            self.findings.insert(faults, Finding { state: Grade::Ok, text: READ_ONLY.into() });
         }
         let warnings = service.client_limit_warnings.iter().cloned();
         self.findings.extend(warnings.map(|text| Finding { state: Grade::Ok, text }));

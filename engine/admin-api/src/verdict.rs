@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::cache::CacheStatus;
 use crate::clock::WrongClock;
+use crate::forecast::SPREADING_ADVICE;
 use crate::health::{ClusterReply, ExtendedClusterReply};
 use crate::service::{ServiceStatus, Unavailable};
 use crate::shortage::{PLACEMENT_PERCENT_MAX, Shortage};
@@ -74,8 +75,10 @@ impl ExtendedClusterReply {
     /// Grades the cluster by everything that the node has observed.
     pub fn verdict(&self, members: &[MemberStatus]) -> Verdict {
         let cache = self.cache.as_ref().filter(|_| self.cluster.cluster.is_some());
-        Verdict::given_service(&self.cluster, members, &self.shortage, &self.service, cache)
-            .with_service(&self.service)
+        let nodes_help = self.growth.as_ref().is_none_or(|growth| growth.nodes > 0);
+        let (cluster, service) = (&self.cluster, &self.service);
+        Verdict::given_service(cluster, members, &self.shortage, service, cache, nodes_help)
+            .with_service_given(service, nodes_help)
             .with_refused_nodes(&self.refused_nodes)
             .with_differences(&self.differences, &self.cluster.nodes)
             .with_slow_nodes(&self.slow_disks)
@@ -97,7 +100,7 @@ impl Verdict {
         members: &[MemberStatus],
         shortage: &Shortage,
     ) -> Self {
-        Self::given_service(cluster, members, shortage, &ServiceStatus::default(), None)
+        Self::given_service(cluster, members, shortage, &ServiceStatus::default(), None, true)
     }
 
     fn given_service(
@@ -106,6 +109,7 @@ impl Verdict {
         shortage: &Shortage,
         service: &ServiceStatus,
         cache: Option<&CacheStatus>,
+        nodes_help: bool,
     ) -> Self {
         let (past_grace, members): &(Vec<_>, Vec<_>) =
             &members.iter().map(|of| with_effective_state(cluster, of)).partition(|of| of.lapsed);
@@ -133,7 +137,7 @@ impl Verdict {
             None => absent_member_findings(cluster, members),
         });
         findings.extend(first_few(
-            cluster.nodes.iter().filter_map(memory_finding),
+            cluster.nodes.iter().filter_map(|node| memory_finding(node, nodes_help)),
             "are low on memory",
         ));
         let caches = cluster.nodes.iter().filter(|node| node.evicts);
@@ -532,15 +536,21 @@ pub fn describe_disk(name: &str, state: DiskState) -> String {
 }
 
 /// A `Degraded` finding if the node uses 90 % or more of its memory limit, and does not evict.
-fn memory_finding(node: &NodeHealth) -> Option<Finding> {
+fn memory_finding(node: &NodeHealth, nodes_help: bool) -> Option<Finding> {
     let NodeHealth { name, memory_used_bytes: used, memory_limit_bytes: limit, .. } = node;
     let percent = used.saturating_mul(100).checked_div(*limit)?;
     // A cache is meant to be full.
     (percent >= PLACEMENT_PERCENT_MAX && !node.evicts).then(|| {
-        Grade::Degraded.finding(format!(
-            "{name} uses {percent} % of its --max-memory, and refuses writes at 100: raise it, \
-             add nodes if \"capacity\" advises it, delete keys, or set --evict"
-        ))
+        let fault =
+            format!("{name} uses {percent} % of its --max-memory, and refuses writes at 100");
+        Grade::Degraded.finding(if nodes_help {
+            format!(
+                "{fault}: raise it, add nodes if \"capacity\" advises it, delete keys, or set \
+                 --evict"
+            )
+        } else {
+            format!("{fault}; more nodes will not help: delete keys, {SPREADING_ADVICE}")
+        })
     })
 }
 
@@ -551,7 +561,8 @@ fn database_capacity_finding(database: &WholeDatabase) -> Option<Finding> {
     (percent >= PLACEMENT_PERCENT_MAX).then(|| {
         Grade::Degraded.finding(format!(
             "database {number} uses {percent} % of its capacity and is never evicted; at 100 its \
-             nodes refuse writes to every database: raise --max-memory, or delete keys"
+             nodes refuse writes to every database; more nodes will not help: delete keys, \
+             {SPREADING_ADVICE}"
         ))
     })
 }

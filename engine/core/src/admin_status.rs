@@ -183,6 +183,13 @@ pub fn shared_slot(node: &Node) -> Option<SharedSlot> {
     Some(SharedSlot::new(leader.name.clone(), keys, bytes, room_bytes))
 }
 
+/// The largest slot of which this node has a replica, and its bytes. `None` while the node has half
+/// of its memory free.
+#[doc(hidden)]
+pub fn largest_slot(shared: &[SharedCounters]) -> Option<(Slot, u64)> {
+    ShardReports::read(shared).iter().filter_map(|it| it.largest_slot).max_by_key(|it| it.1)
+}
+
 /// Converts a member's report for the admin API, omitting single-slot databases without keys.
 fn node_health(
     member: &Member,

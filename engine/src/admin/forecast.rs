@@ -61,7 +61,7 @@ struct Size {
 struct SlotSizes {
     /// The size of all spread databases together.
     spread_bytes: u64,
-    /// The single-slot databases, by slot number.
+    /// The single-slot databases and the largest known slot, by slot number.
     databases: Vec<(u16, Size)>,
 }
 
@@ -154,7 +154,13 @@ impl SlotSizes {
         by_number.extend(first_shared.map(|database| (database.number(), shared)));
         let with_slot =
             |(number, size)| Some((locator.database_slot(Database::new(number)?)?.number(), size));
-        let databases: Vec<_> = by_number.into_iter().filter_map(with_slot).collect();
+        let mut databases: Vec<_> = by_number.into_iter().filter_map(with_slot).collect();
+        // The nodes' memory does not show a large key group while each node holds every slot.
+        if let Some((slot, bytes)) = diagnostics.largest_slot
+            && databases.iter().all(|(known, _)| *known != slot.number())
+        {
+            databases.push((slot.number(), Size { bytes, unevictable_bytes: 0 }));
+        }
 
         let sum = |of: fn(&NodeHealth) -> u64| -> u128 {
             nodes.iter().map(|node| u128::from(of(&node.health))).sum()

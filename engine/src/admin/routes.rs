@@ -146,7 +146,10 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         }
         "/v1/cluster/events" => json(ok, &view.events()),
         "/v1/cluster/health" => {
-            json(ok, &diagnostics.into_cluster_reply(status).verdict(&status.members))
+            let growth = Forecast::of(status, &diagnostics).growth();
+            let mut reply = diagnostics.into_cluster_reply(status);
+            reply.growth = growth;
+            json(ok, &reply.verdict(&status.members))
         }
         "/v1/cluster/forecast" => leave::forecast(query, status, &diagnostics),
         "/v1/cluster/members" => json(ok, &status.members),

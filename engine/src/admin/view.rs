@@ -79,6 +79,8 @@ pub(crate) struct Diagnostics {
     pub(crate) locator: Option<Locator>,
     pub(crate) service: ServiceStatus,
     pub(crate) shared_slot: Option<SharedSlot>,
+    /// This node's largest replica and its bytes, while memory is short.
+    pub(crate) largest_slot: Option<(Slot, u64)>,
     pub(crate) cache: Option<CacheStatus>,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::{Moment, UnixMillis};
 
 use crate::stats::counters::SharedCounters;
@@ -18,6 +18,8 @@ pub(crate) struct ShardReport {
     pub(crate) replicas: u64,
     /// The keys in them.
     pub(crate) held_keys: u64,
+    /// The largest of them and its bytes, while memory is short.
+    pub(crate) largest_slot: Option<(Slot, u64)>,
     /// `replicas`, without those that a stopping node keeps for its next start.
     pub(crate) replicas_to_hand_over: u64,
     /// Replicas that are the only ones of their slots.

@@ -8,6 +8,7 @@ mod defrag;
 mod directory;
 mod elections;
 mod expiry;
+mod largest_slot;
 pub(crate) mod migration;
 mod recovery;
 mod retransmits;
@@ -34,6 +35,7 @@ use defrag::Defrag;
 use directory::DirectorySweep;
 use elections::Elections;
 use expiry::Expiry;
+use largest_slot::LargestSlot;
 use migration::Migrations;
 use recovery::poll::RecoveryPolls;
 use recovery::quorum_loss::QuorumLossRecovery;
@@ -60,6 +62,7 @@ pub(crate) struct Maintenance {
     census: Census,
     /// Counts the slots that are held here, held only here, missing here, or have no known leader.
     pub(crate) slot_counter: SlotCounter,
+    largest_slot: LargestSlot,
     expiry: Expiry,
     /// Removes former nodes from the subscription directory.
     directory_sweep: DirectorySweep,
@@ -79,6 +82,7 @@ impl Maintenance {
             route_digest_sender: RouteDigestSender::new(now),
             census: Census::default(),
             slot_counter: SlotCounter::default(),
+            largest_slot: LargestSlot::default(),
             expiry: Expiry::new(),
             directory_sweep: DirectorySweep::default(),
             next_fsync_check_at: now,
@@ -237,6 +241,7 @@ impl Maintenance {
         self.migrations.recheck_withheld_slots(slots, env);
         self.migrations.check_leave_order(slots, env);
         env.context.report.migrations = self.migrations.queue.remaining.totals();
+        env.context.report.largest_slot = self.largest_slot.scan(slots, &env.context);
         slots.tick_admissions(env);
         slots.tick_reservations(&mut env.context, &self.slot_counter.refused);
         self.polls.scan_next_part(slots, env);

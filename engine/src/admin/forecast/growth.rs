@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use piccolo_admin_api::forecast::Growth;
+use piccolo_admin_api::forecast::{Growth, SPREADING_ADVICE};
 use piccolo_admin_api::status::MemberState::{Alive, Joining, Left};
 use piccolo_ring::placement::{Candidate, slot_caps};
 use piccolo_schema::ids::{NodeId, Slot};
@@ -69,7 +69,7 @@ impl Forecast<'_> {
         if let Some(reason) =
             large_slots.as_ref().filter(|_| growth.gain_percent < GAIN_PERCENT_MIN)
         {
-            let text = format!("more nodes do not help, since {reason}: raise --max-memory");
+            let text = format!("more nodes do not help, since {reason}: {SPREADING_ADVICE}");
             return Some(Growth { text, ..Growth::default() });
         }
         for added in layout.candidates.drain(present..).filter(|it| !it.zone.is_empty()) {
@@ -196,7 +196,7 @@ impl Layout {
         (percent >= 50.0).then(|| {
             format!(
                 "{percent:.0} % of the data of {name} is in slots that cannot be split (a \
-                 single-slot database, a hashtag or a large key)"
+                 single-slot database, a key group, a hashtag or a large key)"
             )
         })
     }

@@ -280,6 +280,28 @@ fn no_node_is_advised_for_data_in_one_slot() {
     }
 }
 
+/// With three nodes, each holds every slot, and all use the same memory.
+#[test]
+fn a_key_group_that_fills_its_nodes_gets_the_advice_to_spread_it() {
+    for zones in ["---", "------"] {
+        let (mut status, slot, bytes) = (cluster(zones, 2), Slot::default(), 95 * PERCENT);
+        let full = fill_slot(&mut status, slot, bytes);
+        let mut known = Diagnostics { largest_slot: Some((slot, bytes)), ..Diagnostics::default() };
+        known.service.out_of_memory = vec![full];
+        let growth = Forecast::of(&status, &known).growth().unwrap();
+        assert!(growth.nodes == 0 && growth.text.contains("spreading.md"), "{}", growth.text);
+        let mut reply = known.into_cluster_reply(&status);
+        reply.growth = Some(growth);
+        let mut findings = reply.verdict(&status.members).findings;
+        findings.retain(|it| it.text.contains("--max-memory"));
+        assert_eq!(findings.len(), 4, "{findings:?}");
+        for text in findings.into_iter().map(|it| it.text) {
+            assert!(text.contains("more nodes will not help") && text.contains("spreading.md"));
+            assert!(!text.contains("add nodes"), "{text}");
+        }
+    }
+}
+
 /// A cluster as [`cluster`], with one replica and eviction.
 fn cache(zones: &str) -> Status {
     evicting(place(Status { copies: 1, ..cluster(zones, 0) }, 100))

@@ -133,6 +133,7 @@ impl StatusPublisher {
             locator: node.locator().cloned(),
             service,
             shared_slot: admin_status::shared_slot(node),
+            largest_slot: admin_status::largest_slot(&self.shard_counters),
             cache: node.cache_status(),
         });
         self.view.publish(status);

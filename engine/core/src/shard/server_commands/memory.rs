@@ -80,7 +80,7 @@ pub(super) fn diagnose(context: &Context, client_bytes_max: u64) -> String {
         (
             limit > 0 && used > limit - limit / 10 && !context.memory.policy.evicts(),
             "The entries use over 90 % of maxmemory, at which writes are refused: delete keys, \
-             raise the limit, or add nodes.\n",
+             raise the limit, or see whether `piccolo status` advises more nodes.\n",
         ),
         (
             clients > client_bytes_max / 2,
