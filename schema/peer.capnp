@@ -121,6 +121,12 @@ struct ShardMessage {
     endResubscription @29 :UInt64; # the era of a recreated directory slot (feature bit 57)
     resubscriptionEnded @30 :Bool; # the answer: whether the sender has got all messages
     code @31 :CodeMessage;   # feature bit 57
+    checkReadOnly :group {   # whether the setting `read-only` is in force (feature bit 57)
+      changedAt @32 :UInt64; # the timestamp of that setting, in Unix milliseconds
+      marks @33 :Bool;       # the receiver is to store markers in its slots
+    }
+    markedSlots @34 :Data;   # an answer: a bitmap of the led slots with a durable marker
+    notReadOnly @35 :Void;   # an answer: the receiver has another setting, or unfinished writes
   }
 }
 

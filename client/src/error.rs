@@ -120,7 +120,7 @@ pub(crate) fn error_from_reply(why: &[u8]) -> Error {
             Reason::Unauthorised
         }
         ServerError::OutOfMemory { .. } => Reason::OutOfMemory,
-        ServerError::Busy | ServerError::Disk => Reason::Busy,
+        ServerError::Busy | ServerError::Disk | ServerError::ReadOnly => Reason::Busy,
         _ => Reason::Malformed,
     };
     Error::Refused { reason, detail }

@@ -117,6 +117,18 @@ pub enum ShardMessage {
     /// Asks which of these slots of a cache the receiver lacks, and answers that.
     #[doc(hidden)]
     LostSlots(LostSlots),
+    /// Asks a shard whether the setting `read-only` is in force.
+    #[doc(hidden)]
+    CheckReadOnly {
+        /// The timestamp of the setting, in Unix milliseconds.
+        changed_at: u64,
+        /// The receiver is to store markers in its slots.
+        marks: bool,
+    },
+    /// The answer to `CheckReadOnly`: a bitmap of the led slots with a durable marker. `None` if
+    /// the shard has another setting, or unfinished writes.
+    #[doc(hidden)]
+    MarkedSlots(Option<Vec<u8>>),
 }
 
 impl ShardMessage {
@@ -153,6 +165,8 @@ impl ShardMessage {
             | Self::Sweep(_)
             | Self::Swept(_)
             | Self::CacheReport(_)
+            | Self::CheckReadOnly { .. }
+            | Self::MarkedSlots(_)
             | Self::LostSlots(_) => RELEASE_0_6,
             Self::CommitStep(..) => PARALLEL_COMMIT,
         }
@@ -183,6 +197,8 @@ impl ShardMessage {
             | Self::Swept(_)
             | Self::CacheReport(_)
             | Self::LostSlots(_)
+            | Self::CheckReadOnly { .. }
+            | Self::MarkedSlots(_)
             | Self::EndResubscription(_)
             | Self::ResubscriptionEnded(_)
             | Self::Code(_)
@@ -227,6 +243,13 @@ impl ShardMessage {
             Self::Sweep(sweep) => sweep.write(root.init_sweep()),
             Self::CacheReport(report) => report.write(root.init_cache_report()),
             Self::LostSlots(lost) => lost.write(root.init_lost_slots()),
+            Self::CheckReadOnly { changed_at, marks } => {
+                let mut check = root.init_check_read_only();
+                check.set_changed_at(*changed_at);
+                check.set_marks(*marks);
+            }
+            Self::MarkedSlots(Some(slots)) => root.set_marked_slots(slots),
+            Self::MarkedSlots(None) => root.set_not_read_only(()),
             Self::Swept(swept) => swept.write(root.init_swept()),
             Self::WatchedKeys(keys) => keys.write(root.init_watched_keys()),
             Self::KillScripts { functions } => root.set_kill_scripts(*functions),
@@ -274,6 +297,11 @@ impl ShardMessage {
             wire::Sweep(it) => Self::Sweep(ShardSweep::read(it.ok()?)?),
             wire::CacheReport(it) => Self::CacheReport(CacheReport::read(it.ok()?)?.into()),
             wire::LostSlots(it) => Self::LostSlots(LostSlots::read(it.ok()?)?),
+            wire::CheckReadOnly(it) => {
+                Self::CheckReadOnly { changed_at: it.get_changed_at(), marks: it.get_marks() }
+            }
+            wire::MarkedSlots(slots) => Self::MarkedSlots(Some(slots.ok()?.to_vec())),
+            wire::NotReadOnly(()) => Self::MarkedSlots(None),
             wire::Swept(it) => Self::Swept(SweptSlots::read(it.ok()?)?),
             wire::WatchedKeys(it) => Self::WatchedKeys(WatchedKeys::read(it.ok()?)?),
             wire::KillScripts(functions) => Self::KillScripts { functions },
@@ -368,6 +396,9 @@ mod tests {
                 issued: vec![permit; 2],
                 revoked: vec![permit],
             }),
+            ShardMessage::CheckReadOnly { changed_at: u64::MAX, marks: true },
+            ShardMessage::MarkedSlots(Some(vec![1, 2])),
+            ShardMessage::MarkedSlots(None),
             ShardMessage::EndRestore(u64::MAX),
             ShardMessage::RestoreEnded(true),
             ShardMessage::KeysUsed(Database::FIRST, vec![b"key".into(), Vec::new()]),

@@ -56,6 +56,7 @@ mod outage;
 mod page;
 mod prometheus;
 mod protocols;
+mod read_only;
 mod real_input;
 mod recovery;
 mod redis_server;

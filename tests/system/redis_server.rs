@@ -60,6 +60,26 @@ fn setting(client: &mut Client, name: &str) -> String {
 }
 
 #[test]
+fn of_the_stored_settings_only_read_only_survives_a_restart() {
+    let server = Server::new("redis-server-read-only");
+    server.with("first", "", |client| {
+        let change = ["CONFIG", "SET", "read-only", "yes", "local-reads", "yes"];
+        assert_eq!(client.call(&change), Reply::ok());
+        assert!(matches!(client.call(&["PICCOLO.BACKUP", "GET", "READ-ONLY"]), Reply::Integer(_)));
+        assert_eq!(client.call(&["CONFIG", "REWRITE"]), Reply::ok());
+        assert!(
+            !fs::read_to_string(server.folder.join("redis.conf")).unwrap().contains("read-only")
+        );
+    });
+    server.with("second", "", |client| {
+        assert!(client.call(&["SET", "k", "v"]).error().unwrap().starts_with("READONLY"));
+        assert_eq!(setting(client, "local-reads"), "no");
+        assert_eq!(client.call(&["CONFIG", "SET", "read-only", "no"]), Reply::ok());
+    });
+    server.with("third", "", |client| assert_eq!(client.call(&["SET", "k", "v"]), Reply::ok()));
+}
+
+#[test]
 fn a_restart_keeps_the_keys_and_follows_the_edited_file() {
     let server = Server::new("redis-server-restart");
     server.with("first", "user old on >p +@all\nrename-command KEYS ''", |client| {

@@ -81,6 +81,21 @@ impl Gateway {
 
 #[test]
 #[ignore = "needs curl"]
+fn a_write_to_a_read_only_cluster_gets_503_and_the_remedy() {
+    let cluster = Cluster::start("rest-read-only", 1, &[]);
+    let gateway = Gateway::start(&cluster, &[]);
+    let change = ["CONFIG", "SET", "read-only", "yes"];
+    assert_eq!(cluster.nodes[0].connect().call(&change), Reply::ok());
+    for path in ["/v1/kv/k", "/v1/hash/h", "/v1/json/j"] {
+        let put = [path, "-X", "PUT", "-H", "content-type: application/json", "-d", r#"{"a":"b"}"#];
+        assert_eq!(gateway.status(&put), 503, "{path}");
+        assert!(gateway.get(&put).contains("piccolo config set read-only no"), "{path}");
+    }
+    assert_eq!(gateway.status(&["/v1/kv/k"]), 404);
+}
+
+#[test]
+#[ignore = "needs curl"]
 fn conditions_and_times_to_live_hold_beside_redis_clients() {
     let cluster = Cluster::start("rest-conditions", 1, &[]);
     let gateway = Gateway::start(&cluster, &[]);

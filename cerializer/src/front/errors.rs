@@ -101,7 +101,7 @@ fn problem_from_error_reply(why: &[u8], default: Kind) -> Problem {
             return Problem::unknown_at_node(String::from_utf8_lossy(why));
         }
         ServerError::ClusterDown | ServerError::Loading => Kind::NotServed,
-        ServerError::Busy | ServerError::Disk => Kind::Busy,
+        ServerError::Busy | ServerError::Disk | ServerError::ReadOnly => Kind::Busy,
         ServerError::NoPermission { .. } => Kind::Forbidden,
         ServerError::OutOfMemory { .. } => Kind::OutOfMemory,
         _ => default,

@@ -74,7 +74,9 @@ fn pfcount(call: &mut Call<'_, '_, '_>) -> HandlerResult {
             cached
         } else {
             let count = sketch.count()?;
-            call.keyspace.patch(call.key, CACHED_COUNT_OFFSET, &count.to_le_bytes());
+            if !call.keyspace.is_read_only() {
+                call.keyspace.patch(call.key, CACHED_COUNT_OFFSET, &count.to_le_bytes());
+            }
             count
         }
     } else {

@@ -40,6 +40,11 @@ pub fn execabort_reason(reply: &[u8]) -> Option<Vec<u8>> {
     Some([b"-", reply.strip_prefix(b"-")?.strip_prefix(EXECABORT_PREFIX.as_bytes())?].concat())
 }
 
+/// The reply to a write while the setting `read-only` is on. It starts as that of a Redis replica.
+#[doc(hidden)]
+pub const READ_ONLY_SETTING_ERROR: &str = "READONLY You can't write while the setting read-only is \
+    on. Nothing was changed; end it with `piccolo config set read-only no`, or with CONFIG SET.";
+
 /// An encoded request to run on one slot, and the shard state that it borrows.
 #[derive(Debug)]
 pub struct Execution<'a> {

@@ -339,7 +339,8 @@ impl ScriptingState {
         let machine = get_or_start_vm(vm, next_random_seed, timer)?;
         machine.set_memory_limit(self.memory_limit);
         let script = machine.load_code(code, &mut || timer.has_expired())?;
-        let (limits, word) = (limits.with_header(script.header)?, |index| args.get(index));
+        let limits = limits.with_header(script.header, keyspace.is_read_only())?;
+        let word = |index| args.get(index);
         let has_key_in_slot = !keys.is_empty();
         let input =
             Input { arguments: (keys.end..args.len()).map(word), keys: keys.map(word), resp3 };

@@ -34,7 +34,7 @@ pub use files::{AclFileRequest, UserFiles};
 use public_table::AnyTable;
 pub use public_table::UserTable;
 pub use shared_settings::{ChangeRefused, SharedSettings};
-pub(crate) use stored_settings::{Assignment, StoredSettings};
+pub(crate) use stored_settings::{Assignment, ReadOnlySetting, StoredSettings};
 use table::Outputs;
 pub use table::TABLE_BYTES_MAX;
 pub(crate) use table::Users;

@@ -157,11 +157,14 @@ pub(crate) fn write_table(directory: &Path, kind: TableKind, table: &UserTable) 
 
 /// Redis takes its users and settings only from its configuration, so a removed directive must not
 /// live on in the directory. Only a standalone node may do this, since no peer counts its vote.
+/// `read-only` stays: a restart must not let writers back in after a move.
 fn discard_tables(directory: &Path) -> io::Result<()> {
-    let tables = [TableKind::Users, TableKind::Settings].map(TableKind::file_names);
-    tables.into_iter().flatten().chain([VOTE_FILE_NAME]).try_for_each(|name| match fs::remove_file(
-        directory.join(name),
-    ) {
+    let mut names = [&TableKind::Users.file_names()[..], &[VOTE_FILE_NAME]].concat();
+    match read_table(directory, TableKind::Settings)?.and_then(|it| it.reduced_to_read_only()) {
+        Some(kept) => write_table(directory, TableKind::Settings, &kept)?,
+        None => names.extend(TableKind::Settings.file_names()),
+    }
+    names.into_iter().try_for_each(|name| match fs::remove_file(directory.join(name)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,
     })

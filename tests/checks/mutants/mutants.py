@@ -1092,6 +1092,21 @@ CACHE_STATE = [
            unit("core", "code_copy::")),
 ]
 
+READ_ONLY = [
+    Mutant("a new leader ignores a read-only marker", SHARD + "replicas/effects.rs",
+           "self.obey_marker(&mut env.context, slot);", "",
+           unit("core", "read_only::a_new_leader")),
+    Mutant("a slot is marked before its transaction ends", SHARD + "features/read_only.rs",
+           "&& !has_intents &&", "&& (has_intents || !has_intents) &&",
+           unit("core", "read_only::a_slot_is_marked")),
+    Mutant("a read-only leader prepares a transaction", SHARD + "features/transactions/leader.rs",
+           "self.replicas.read_only_error(&self.env.context)", "None",
+           unit("core", "read_only::a_slot_is_marked")),
+    Mutant("an uncommitted read-only marker counts", SHARD + "features/read_only.rs",
+           "commit(it) >= version", "commit(it) >= version || it.last() >= version",
+           unit("core", "read_only::a_new_leader")),
+]
+
 # The tour's other exercises use mutants from above: see tests/tour/exercises.py.
 TOUR = [
     Mutant("a reply overtakes a pending one", SHARD + "clients/fast_path.rs",
@@ -1117,5 +1132,5 @@ TOUR = [
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
     *DIFFS, *BATCHES, *PASSES, *PARALLEL_COMMIT, *READ_PERMITS, *UNKNOWN_OUTCOMES, *SPECIAL_PATHS,
-    *CACHE, *CACHE_STATE, *TOUR,
+    *CACHE, *CACHE_STATE, *READ_ONLY, *TOUR,
 ]

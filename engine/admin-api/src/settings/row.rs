@@ -43,6 +43,8 @@ pub struct Row {
     pub is_only_reported: bool,
     /// It only works if all nodes have it, so CONFIG SET stores it for the cluster.
     pub is_always_stored: bool,
+    /// It is a state of this cluster, which a restored one must not inherit.
+    pub(super) is_not_backed_up: bool,
 }
 
 /// When and where a setting can be changed.
@@ -117,5 +119,6 @@ setters! {
     stored(syntax: Syntax) { scope: Scope::Cluster, syntax }
     compared(index: usize, values: &'static [&'static str]) { compared: Some((index, values)) }
     only_reported() { is_only_reported: true }
+    not_backed_up() { is_not_backed_up: true }
     always_stored() { is_always_stored: true }
 }

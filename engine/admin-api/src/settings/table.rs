@@ -304,6 +304,9 @@ macro_rules! settings_table {
     /// Milliseconds that a script runs before other clients get BUSY; 0 for never
     "busy-reply-threshold": no_flag().in_config(&["busy-reply-threshold", "lua-time-limit"])
         .mutable(Integer(0, i64::MAX)), shard BusyReplyThreshold(u64);
+    /// Refuse the writes of clients
+    "read-only": no_flag().by_default("no").stored(Choice(&["yes", "no"])).always_stored()
+        .not_backed_up();
     /// The slow log's threshold for a turn, in microseconds; -1 disables the slow log
     "slowlog-log-slower-than": no_flag().stored(Integer(-1, i64::MAX)),
         shard SlowlogSlowerThan(i64);
@@ -349,12 +352,12 @@ pub fn config_row(name: &str) -> Option<&'static Row> {
 /// The CONFIG names of the settings that a backup has.
 pub fn backed_up_names() -> impl Iterator<Item = &'static str> {
     let rows = rows().filter(|row| row.stored_name().is_some() || row.is_only_reported);
-    rows.map(|row| row.config_names[0])
+    rows.filter(|row| !row.is_not_backed_up).map(|row| row.config_names[0])
 }
 
 /// The CONFIG names of the settings that a restore can store.
 pub fn restored_names() -> impl Iterator<Item = &'static str> {
-    rows().filter(|row| !row.is_only_reported).filter_map(Row::stored_name)
+    rows().filter(|row| !row.is_only_reported && !row.is_not_backed_up).filter_map(Row::stored_name)
 }
 
 fn flag(heading: &'static str, value_name: &'static str) -> Row {

@@ -23,6 +23,7 @@ use crate::in_slot;
 use crate::monitor::{Lines, Origin};
 use crate::pubsub::counts::SubscriberCounts;
 use crate::pubsub::{MessagingCommand, TopicKind, UncommittedMessages};
+use crate::run::READ_ONLY_SETTING_ERROR;
 use crate::script::gauges::{ScriptGauges, ScriptKind};
 use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
 use crate::time::TimeSource;
@@ -65,13 +66,18 @@ pub struct ScriptLimits {
 
 impl ScriptLimits {
     /// Applies the flags of the script's shebang line. Fails if the script must not run.
-    pub(super) fn with_header(self, header: Header) -> Result<Self, &'static str> {
+    pub(super) fn with_header(
+        self,
+        header: Header,
+        is_read_only: bool,
+    ) -> Result<Self, &'static str> {
         let oom_error = self.oom_error.filter(|_| !header.ignores_memory);
         let writes = header.is_stated && !header.only_reads;
         match oom_error {
             _ if writes && self.only_reads => {
                 Err("ERR Can not execute a script with write flag using *_ro command.")
             }
+            _ if writes && is_read_only => Err(READ_ONLY_SETTING_ERROR),
             Some(text) if writes => Err(text),
             _ => Ok(Self { only_reads: self.only_reads || header.only_reads, oom_error, ..self }),
         }
@@ -425,6 +431,9 @@ impl ScriptRun<'_, '_> {
     ) -> Result<(), Cow<'static, str>> {
         if self.limits.only_reads {
             return Err(READ_ONLY_ERROR.into());
+        }
+        if self.keyspace.is_read_only() && command.flags.contains(Flags::WRITE) {
+            return Err(READ_ONLY_SETTING_ERROR.into());
         }
         if args.iter().any(|word| word.len() > self.keyspace.value_bytes_max()) {
             return Err(BadArgument::StringTooLong.to_string().into());

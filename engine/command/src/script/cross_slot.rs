@@ -261,7 +261,7 @@ impl CrossSlotScript {
             settings: settings.clone(),
             uses_receiver_count: settings.count_uses.may_use_receiver_count(code),
             subscribers: SubscriberCounts::default(),
-            limits: limits.with_header(run.header)?,
+            limits: limits.with_header(run.header, settings.commands.is_read_only)?,
             ignores_memory: run.header.ignores_memory,
             has_hit_limit: false,
             killable: None,

@@ -38,8 +38,8 @@ pub(crate) struct MemberDisks {
     has_durable_voter: bool,
     /// A member that cannot finish a staged transaction runs, or may return with its replicas.
     pub(crate) forbid_parallel_commit: bool,
-    /// Likewise for a member that knows no hidden keys of large values.
-    pub(crate) forbid_hidden_keys: bool,
+    /// Likewise for a member that knows neither hidden keys of large values nor `read-only`.
+    pub(crate) has_member_before_0_6: bool,
     /// The disk of some other member has a fault.
     pub(crate) has_fault: bool,
     /// The disk of some other member has a fault, or is late.
@@ -54,12 +54,12 @@ impl MemberDisks {
         let has_trouble = disks.iter().any(|disk| disk.has_trouble);
         let forbid_parallel_commit =
             disks.iter().any(|it| it.is_expected && it.lacks_parallel_commit);
-        let forbid_hidden_keys = disks.iter().any(|it| it.is_expected && it.lacks_hidden_keys);
+        let has_member_before_0_6 = disks.iter().any(|it| it.is_expected && it.lacks_hidden_keys);
         Self {
             disks,
             has_durable_voter,
             forbid_parallel_commit,
-            forbid_hidden_keys,
+            has_member_before_0_6,
             has_fault,
             has_trouble,
         }

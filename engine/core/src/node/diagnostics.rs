@@ -11,6 +11,7 @@ use piccolo_admin_api::service::{ServiceStatus, Unavailable};
 use piccolo_admin_api::shortage::Shortage;
 use piccolo_admin_api::slow_node::SlowNode;
 use piccolo_gossip::{Member, NodeReport};
+use piccolo_schema::features::{RELEASE_0_6, has};
 use piccolo_schema::ids::NodeId;
 
 use super::{Handovers, Node, differences, shortage, slowness};
@@ -34,6 +35,12 @@ impl Node {
         status.are_users_unconfirmed =
             self.service.are_users_overdue() && self.are_users_unconfirmed();
         status.is_electing = self.is_electing();
+        status.is_read_only = self.is_read_only();
+        if status.is_read_only {
+            let old =
+                self.members().filter(|it| it.state.is_live() && !has(it.features, RELEASE_0_6));
+            status.ignoring_read_only = old.map(|it| it.name.clone()).collect();
+        }
         status
     }
 

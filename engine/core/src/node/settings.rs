@@ -33,6 +33,11 @@ impl Node {
         self.apply_settings_table(self.state.last_tick);
     }
 
+    /// Whether the setting `read-only` is on.
+    pub(super) fn is_read_only(&self) -> bool {
+        self.settings.as_ref().is_some_and(|it| it.table.read_only().is_on)
+    }
+
     pub(super) fn update_settings(&mut self, now: Moment) {
         self.apply_settings_table(now);
         if !self.are_users_connected() {

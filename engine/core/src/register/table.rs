@@ -83,6 +83,11 @@ impl<V: Value> Table<V> {
         !self.history.is_empty()
     }
 
+    /// This version with another value, for a node that has no peers.
+    pub(crate) fn with_value(&self, value: V) -> Self {
+        Self { history: self.history.clone(), value, ..Self::default() }
+    }
+
     /// The successor of this table, with the same voters.
     pub(super) fn next(&self, version: Version, value: V) -> Self {
         let mut history = self.history.clone();

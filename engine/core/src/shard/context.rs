@@ -18,7 +18,9 @@ use std::time::Duration;
 
 use piccolo_command::Command;
 use piccolo_command::command_names::CommandNames;
+use piccolo_command::run::READ_ONLY_SETTING_ERROR;
 use piccolo_command::script::gauges::ScriptKind;
+use piccolo_command::spec::Flags;
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::features::SUPPORTED;
@@ -37,6 +39,7 @@ use crate::shard::protocol::step::AttemptIds;
 use crate::stats::activity::ActivityMeter;
 use crate::stats::counters::{Counters, Proto, SharedCounters};
 use crate::stats::info::InfoGauges;
+use crate::users::ReadOnlySetting;
 use cache::CacheView;
 use control::{Action, ShardConfig};
 use members::{Members, TargetPlacement};
@@ -79,6 +82,8 @@ pub(crate) struct Context {
     pub(crate) settings: Settings,
     /// Opens every keyspace in which a command runs. It is derived from the other fields.
     pub(crate) command_settings: CommandSettings,
+    /// The latest change of the setting `read-only` that this shard knows.
+    pub(crate) read_only: ReadOnlySetting,
     pub(crate) users: UserView,
     /// `None` without `--cache`, and until the node has entered its cluster.
     pub(crate) cache: Option<CacheView>,
@@ -139,6 +144,7 @@ impl Context {
             target: Arc::default(),
             settings: Settings::new(limits, password, acks),
             command_settings: CommandSettings::default(),
+            read_only: ReadOnlySetting::default(),
             users: UserView::new(shared[0].users().clone()),
             cache: None,
             is_monitored: false,
@@ -196,6 +202,7 @@ impl Context {
             policy: self.memory.policy,
             ignores_reads: self.settings.is_lrm
                 && matches!(self.memory.policy, Policy::AllLru | Policy::VolatileLru),
+            is_read_only: self.read_only.is_on,
             lacking_features: self.members.lacking(SUPPORTED),
             bloom_defaults: self.settings.bloom_defaults,
             stream_batch_bytes_max: self.settings.stream_batch_bytes_max,
@@ -203,6 +210,12 @@ impl Context {
             script_time_max: self.settings.script_time_max,
             index_bytes: Some(self.counters.index_bytes.clone()),
         };
+    }
+
+    /// The error for `command` if it writes, and the setting `read-only` is on.
+    pub(crate) fn read_only_error_for(&self, command: &Command) -> Option<&'static str> {
+        (self.read_only.is_on && command.flags.contains(Flags::WRITE))
+            .then_some(READ_ONLY_SETTING_ERROR)
     }
 
     /// `None` unless a command is renamed or disabled.

@@ -12,6 +12,7 @@ pub(crate) mod leader;
 pub(crate) mod lost_slots;
 pub(crate) mod messaging;
 pub(crate) mod pubsub;
+pub(crate) mod read_only;
 pub(crate) mod registers;
 pub(crate) mod scripts;
 pub(crate) mod settings;

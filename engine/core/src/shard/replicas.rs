@@ -38,7 +38,7 @@ pub(crate) mod observer;
 pub(crate) mod partition;
 pub(crate) mod pending_checks;
 mod prefetch;
-mod read_only;
+pub(crate) mod read_only;
 mod read_permits;
 mod readable_slots;
 mod replica_fsyncs;
@@ -105,6 +105,8 @@ pub(crate) struct Replicas<O> {
     pub(crate) observers: O,
     /// The slots that may have [locks].
     pub(crate) locked_slots: SlotSet,
+    /// The led slots that may have a [read-only marker](read_only).
+    pub(crate) marked_slots: SlotSet,
     /// The replies that are held back until their change is committed, and durable if required.
     pending_replies: PendingReplies,
     pub(crate) late_voters: LateVoters,

@@ -30,6 +30,7 @@ mod overload;
 mod parallel_commit;
 mod pipelines;
 mod quorum_loss;
+mod read_only;
 mod read_permits;
 mod rename;
 mod script_calls;

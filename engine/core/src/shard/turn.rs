@@ -20,7 +20,7 @@ use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
 use crate::shard::features::messaging::leader::drop_standing_requests_of_link;
 use crate::shard::features::watchers::polls::drop_idle_history;
-use crate::shard::features::{disk_probes, settings};
+use crate::shard::features::{disk_probes, read_only, settings};
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::peers::LinkEvent;
 use crate::shard::peers::silence::LivenessChanges;
@@ -155,6 +155,7 @@ impl Shard {
         clients.resolve_transactions(slots.tick_transactions(env));
         slots.tick_backups(env);
         slots.update_read_only(&env.context);
+        read_only::tick(slots, env);
         slots.trim_pending_keys(&env.context);
         disk_probes::start(slots, &mut clients.connections.task_queue);
         drop_idle_history(slots, env.context.now.moment);

@@ -29,6 +29,13 @@ impl UserTable {
         Self(AnyTable::Settings(Arc::default()))
     }
 
+    /// A settings table with only the last change of `read-only`; `None` if there was none.
+    #[doc(hidden)]
+    pub fn reduced_to_read_only(&self) -> Option<Self> {
+        let AnyTable::Settings(table) = &self.0 else { return None };
+        Some(Self(AnyTable::Settings(table.with_value(table.reduced_to_read_only()?).into())))
+    }
+
     /// The user of this name.
     pub fn user(&self, name: &[u8]) -> Option<&Arc<User>> {
         if let AnyTable::Users(table) = &self.0 { table.user(name) } else { None }

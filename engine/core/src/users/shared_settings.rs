@@ -53,6 +53,8 @@ struct State {
     is_connected: bool,
     is_cache: bool,
     has_old_member: bool,
+    /// A member that would ignore `read-only` runs, or may return.
+    forbids_read_only: bool,
     /// The version that each shard has applied.
     applied: Vec<Version>,
     /// Each has its assignment until a shard has proposed that.
@@ -72,11 +74,12 @@ impl Default for SharedSettings {
             is_connected: false,
             is_cache: false,
             has_old_member: false,
+            forbids_read_only: false,
             applied: Vec::new(),
             admin_changes: VecDeque::new(),
             of_shards: None,
             codes: Codes::default(),
-            of_node: BTreeMap::new(),
+            of_node: [(storable::READ_ONLY, "no".to_owned())].into(),
         };
         Self { is_active: false.into(), generation: 0.into(), state: state.into() }
     }
@@ -123,6 +126,15 @@ impl SharedSettings {
         if adds_replicas && lock(&self.state).is_cache {
             return Err(
                 "a cache has one replica: for more, create a cluster without --cache".into()
+            );
+        }
+        let refuses_writes =
+            assignment.name == storable::READ_ONLY && assignment.value.as_deref() == Some("yes");
+        if refuses_writes && lock(&self.state).forbids_read_only {
+            return Err(
+                "a member would ignore read-only: upgrade every member to 0.6.0 or later, \
+                        and remove --compatible-with"
+                    .into(),
             );
         }
         Ok(assignment)
@@ -248,6 +260,10 @@ impl SharedSettings {
     pub(crate) fn publish_of_shards(&self, settings: ShardSettings, codes: Codes) {
         let state = &mut *lock(&self.state);
         (state.of_shards, state.codes) = (Some(settings), codes);
+    }
+
+    pub(crate) fn forbid_read_only(&self, is_forbidden: bool) {
+        lock(&self.state).forbids_read_only = is_forbidden;
     }
 
     /// Records that a shard has applied `version`, and returns whether it is the first to do so.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::register::table::parse_number;
 use crate::register::{Errors, LeasePolicy, MergePolicy, Outcome, Value, Version, VoterPolicy};
 use crate::shard::protocol::direct::Direct;
+use crate::shard::storable::READ_ONLY;
 
 const UNKNOWN_ERROR: &str = "UNKNOWN too few members have stored the change of settings, which may \
     still take effect: see `piccolo status`";
@@ -31,7 +32,25 @@ pub(crate) struct Assignment {
     pub(crate) made_at_millis: Option<u64>,
 }
 
+/// The setting `read-only`, as of one change. A later change compares as greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct ReadOnlySetting {
+    /// 0 if it was never changed.
+    pub(crate) changed_at_millis: u64,
+    pub(crate) is_on: bool,
+}
+
 impl StoredSettings {
+    pub(crate) fn read_only(&self) -> ReadOnlySetting {
+        let is_on = self.value(READ_ONLY) == Some("yes");
+        ReadOnlySetting { changed_at_millis: self.changed_at_millis(READ_ONLY), is_on }
+    }
+
+    /// Only the last change of `read-only`; `None` if there was none.
+    pub(super) fn reduced_to_read_only(&self) -> Option<Self> {
+        Some(Self([(READ_ONLY.to_owned(), self.0.get(READ_ONLY)?.clone())].into()))
+    }
+
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.value.as_deref()
     }

@@ -39,6 +39,26 @@ fn an_entry_is_set_read_appended_expired_and_deleted() {
 }
 
 #[test]
+fn the_setting_read_only_refuses_each_write() {
+    let mut client = client();
+    let v = version(&client.put("k", b"1"));
+    let admin = client.shard.accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Client);
+    let native = std::mem::replace(&mut client.connection_id, admin);
+    let mut reply = client.exchange(b"CONFIG SET read-only yes\r\n");
+    client.shard.set_now(Now { moment: Moment(10_000), wall: UnixMillis(WALL) });
+    reply.extend(client.exchange(b""));
+    assert_eq!(reply, b"+OK\r\n");
+    client.connection_id = native;
+    let expire = Op::Expire { expiry: Expiry::InMs(1), condition: Condition::Always };
+    let others = [Op::Increment(1), Op::Append(b"0"), expire, Op::Delete(Condition::Always)];
+    let replies = others.map(|op| client.request("k", op));
+    for reply in replies.into_iter().chain([client.put("k", b"2")]) {
+        assert!(reply.starts_with("Busy: READONLY"), "{reply}");
+    }
+    assert_eq!(client.get("k"), format!("entry v{v} ends 0 text/plain 1 '1'"));
+}
+
+#[test]
 fn an_unmet_condition_returns_the_current_version() {
     let mut client = client();
     let never = Expiry::Never;

@@ -49,6 +49,9 @@ pub enum ServerError {
     Generic(Cause),
     /// Any other code.
     Other,
+    /// The server refuses all writes.
+    #[doc(hidden)]
+    ReadOnly,
 }
 
 /// The cause of an error that has only the code `ERR`.
@@ -124,6 +127,7 @@ impl ServerError {
             b"LOADING" => Self::Loading,
             b"BUSY" => Self::Busy,
             b"MISCONF" => Self::Disk,
+            b"READONLY" => Self::ReadOnly,
             b"OOM" => Self::OutOfMemory { has_advice: has(b"--max-memory") },
             b"TRYAGAIN" => Self::TryAgain,
             b"MASTERDOWN" => Self::MasterDown,

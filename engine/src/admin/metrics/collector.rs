@@ -107,6 +107,8 @@ fn add_verdict_metrics(status: &Status, reply: &ExtendedClusterReply, out: &mut 
     out.gauge("piccolo_cluster_unreadable_slots", help).set(reply.slots_unreadable().into());
     let help = "Slots of the cluster that cannot be written through this node, apart from OOM.";
     out.gauge("piccolo_cluster_unwritable_slots", help).set(reply.slots_unwritable().into());
+    let help = "1 while the setting read-only is on, else 0.";
+    out.gauge("piccolo_cluster_read_only", help).set(reply.service.is_read_only.into());
     let help = "Failed links between running members, counted by each end that reports one.";
     out.gauge("piccolo_cluster_links_down", help).set(status.links_down.len() as u64);
     let help = "1 if slots await a migration or a replica and none makes progress, else 0.";

@@ -19,6 +19,7 @@ pub(super) static DEFAULTS: CommandSettings = CommandSettings {
     size_limits: SizeLimitsCell(AtomicU64::new(VALUE_BYTES_MAX as u64)),
     policy: Policy::Refuse,
     ignores_reads: false,
+    is_read_only: false,
     lacking_features: 0,
     bloom_defaults: BloomDefaults::STANDARD,
     stream_batch_bytes_max: 4096,
@@ -38,6 +39,8 @@ pub struct CommandSettings {
     pub policy: Policy,
     /// Only writes count as uses, which turns LRU into LRM. The released [`Policy`] lacks that.
     pub ignores_reads: bool,
+    /// The setting `read-only` is on.
+    pub is_read_only: bool,
     /// The feature bits that some member lacks.
     pub lacking_features: u64,
     /// The parameters of new Bloom filters.
@@ -87,6 +90,15 @@ impl CommandSettings {
             lacking_features: self.lacking_features,
             ..Keyspace::new(tables, hasher, now, version, changes)
         }
+    }
+}
+
+impl Keyspace<'_> {
+    /// Whether the setting `read-only` is on.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_read_only(&self) -> bool {
+        self.settings.is_read_only
     }
 }
 

@@ -421,6 +421,10 @@ impl Clients {
         let Invocation { connection_id, command, ref args, .. } = *call;
         let (connections, context) = (&mut self.connections, &mut env.context);
         let is_begun = match plan {
+            // A flush skips the empty slots, so no leader might refuse it.
+            TaskPlan::Sweep(_) if let Some(text) = context.read_only_error_for(command) => {
+                Err(text)
+            }
             TaskPlan::Sweep(sweep) => sweep_settings(context).kind(sweep, args).map(|kind| {
                 let swept = swept_slots(slots, context, listener_kind, &kind);
                 let sweep = sweep::Sweep::new(kind, &context.locator, database, swept)

@@ -120,6 +120,9 @@ impl BlockedClients {
         if io.env.context.pops_paused_at.is_some() && it.return_place().is_some() {
             return io.connections.close_after_replies(connection_id);
         }
+        if let Some(error) = io.env.context.read_only_error_for(command) {
+            return io.connections.send_error(connection_id, error);
+        }
         if self.pops_in_doubt >= POPS_IN_DOUBT_MAX && it.return_place().is_some() {
             return io.connections.send_error(connection_id, POPS_IN_DOUBT_ERROR);
         }
@@ -232,8 +235,8 @@ impl BlockedClients {
         }
     }
 
-    /// Makes every task check whether its wait has ended: after a change of the users or the
-    /// members, and when the node is about to stop.
+    /// Makes every task check whether its wait has ended: after a change of the users, the
+    /// settings or the members, and when the node is about to stop.
     pub(crate) fn wake_all(&self, tasks: &mut TaskQueue) {
         for (_, waiter) in &self.waiters {
             tasks.wake(waiter.task);

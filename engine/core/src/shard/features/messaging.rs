@@ -17,6 +17,7 @@ use piccolo_command::pubsub::{TopicKind, directory};
 use piccolo_resp::Reply;
 use piccolo_schema::features::MESSAGING;
 use piccolo_schema::ids::{Era, NodeId};
+use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
 
 use super::blocking::{BlockedClients, EndOfWait};
@@ -35,6 +36,7 @@ use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::clients::session::Session;
 use crate::shard::context::Context;
 use crate::shard::features::blocking::returns;
+use crate::shard::features::read_only::marked_slots;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::{Direct, READY};
 use crate::shard::runtime::io::ShardIo;
@@ -213,6 +215,13 @@ impl Messaging {
             Some(Direct::SetEvents { version, classes }) => {
                 self.event_setting.receive(io, version, classes);
                 reply.raw(READY);
+            }
+            None if let Some(ShardMessage::CheckReadOnly { changed_at, marks }) =
+                ShardMessage::decode(&request.body) =>
+            {
+                let has_pops = self.undelivered_pop_count(io.connections) > 0;
+                let slots = (!has_pops).then(|| marked_slots(io.slots, io.env, changed_at, marks));
+                reply.raw(&ShardMessage::MarkedSlots(slots.flatten()).encode());
             }
             _ => reply.raw(MALFORMED_REQUEST),
         }

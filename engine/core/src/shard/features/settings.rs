@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::read_only;
 use super::registers::Register;
 use crate::shard::clients::Clients;
 use crate::shard::context::settings::text::parse_setting;
@@ -99,7 +100,11 @@ impl Clients {
         let table = users.settings.table();
         self.settings.apply_stored(slots, env, &table);
         self.on_settings_changed(slots, env);
+        slots.adopt_read_only(&mut env.context, table.read_only());
         let (messaging, mut io) = self.messaging_with_io(slots, env);
+        if io.env.context.read_only.is_on {
+            messaging.blocked.wake_all(io.tasks());
+        }
         messaging.event_setting.set_stored(&mut io, &table);
         publish(env);
         if users.settings.on_applied(table.version(), env.context.index, env.context.shared.len()) {
@@ -115,6 +120,7 @@ pub(crate) fn publish(ShardEnv { context, .. }: &ShardEnv) {
     if context.index == 0 {
         let shared = &context.users.shared.settings;
         shared.publish_of_shards(storable::of_shard(context), compared::encode(context));
+        shared.forbid_read_only(!read_only::is_supported(context));
     }
 }
 

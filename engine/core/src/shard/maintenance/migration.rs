@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use piccolo_gossip::State;
 use piccolo_ring::group::{Group, Presence, Step};
-use piccolo_schema::features::MODULE_TYPES;
+use piccolo_schema::features::{MODULE_TYPES, RELEASE_0_6};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
@@ -403,4 +403,5 @@ fn can_receive(slots: &Replicas, env: &ShardEnv, slot: Slot, node: NodeId) -> bo
     slots.presence_for_migration(env, slot, node) != Presence::Away
         && !slots.has_data_unsupported_by(env, slot, node)
         && !has_transactions_unsupported_by(slots, env, slot, node)
+        && !(env.context.read_only.is_on && env.peers.lacks(node, RELEASE_0_6))
 }

@@ -80,6 +80,7 @@ fn answer_from_resp_error(reply: &[u8]) -> Answer<'_> {
         Some(ReplyErrorKind::OutOfMemory) => Reason::OutOfMemory,
         Some(ReplyErrorKind::NotAnInteger) => Reason::WrongType,
         Some(ReplyErrorKind::TooLarge) => Reason::TooLarge,
+        _ if ReplyErrorKind::is_read_only(reply) => Reason::Busy,
         Some(
             ReplyErrorKind::TransactionDiscarded
             | ReplyErrorKind::UpgradeNeeded

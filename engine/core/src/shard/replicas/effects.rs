@@ -202,6 +202,7 @@ impl<O: Observer> Replicas<O> {
             }
             Effect::Leads => {
                 self.restore_locks(&env.context, slot_index);
+                self.obey_marker(&mut env.context, slot);
                 if let Some(disk) = &mut self.feed.disk {
                     disk.wal.prioritize_checkpoint(slot);
                 }

@@ -103,7 +103,7 @@ impl<O: Observer> Replicas<O> {
         if self.eviction.has_new_setting || self.eviction.ignores_peers_until.is_some() {
             self.eviction.await_current_reports(&env.context, &self.local_slots);
         }
-        let is_paused = self.eviction.continue_pause(&env.context);
+        let is_paused = self.eviction.continue_pause(&env.context) || env.context.read_only.is_on;
         let bytes = if is_paused { 0 } else { self.eviction.bytes_to_evict(&env.context) };
         self.eviction.retry_if_grown(&env.context);
         self.eviction.retry_at.take_if(|retry_at| *retry_at <= env.context.now.moment);

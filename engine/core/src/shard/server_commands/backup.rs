@@ -13,7 +13,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::merge::MergeRequest;
 use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
 use piccolo_wal::cluster_backup::message::{
-    CLUSTER_QUERY, END_RESTORE, LOCATOR_QUERY, Operation, Request, SETTINGS_QUERY, STORE_SETTING,
+    CLUSTER_QUERY, END_RESTORE, LOCATOR_QUERY, Operation, READ_ONLY_QUERY, Request, SETTINGS_QUERY,
+    STORE_SETTING,
 };
 
 use super::config;
@@ -21,6 +22,7 @@ use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::features::backup::coordinator::CutAttempt;
 use crate::shard::features::backup::restore;
+use crate::shard::features::read_only;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::backup;
 use crate::shard::runtime::task::{OnDisconnect, Task};
@@ -54,6 +56,12 @@ impl ServerCommandCall<'_> {
             found.retain(|(it, _)| backed_up_names().any(|name| name == *it));
             self.send_reply(|reply| config::write_settings(found, reply));
             return true;
+        }
+        if !restores && [args.get(1), args.get(2)] == READ_ONLY_QUERY {
+            if !read_only::is_supported(&self.env.context) {
+                return self.refuse(MEMBER_TOO_OLD_ERROR);
+            }
+            return self.begin_task(|| Task::new(OnDisconnect::Continue, read_only::query()));
         }
         if !restores && args.get(1) == CUT_ARGUMENT {
             return self.coordinate_cut(args.get(2));

@@ -221,7 +221,7 @@ impl ServerCommandCall<'_> {
     }
 }
 
-/// Such a node has no admin port by default, and discards its stored settings at each start.
+/// Such a node has no admin port by default, and keeps only `read-only` of its stored settings.
 pub(super) fn is_redis_server(context: &Context) -> bool {
     context.settings.redis.as_ref().is_some_and(|it| it.is_redis_server)
 }

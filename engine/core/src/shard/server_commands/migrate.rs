@@ -1,6 +1,7 @@
 //! Checks a call of MIGRATE, and starts its task.
 
 use piccolo_command::migrate::MigrateOptions;
+use piccolo_command::run::READ_ONLY_SETTING_ERROR;
 use piccolo_resp::Args;
 use piccolo_resp::reply::bulk_bytes;
 use piccolo_schema::key_slot::slot_of;
@@ -21,6 +22,9 @@ impl ServerCommandCall<'_> {
         let key_slots = options.keys.clone().map(|at| slot_of(args.get(at)));
         if let Some(text) = routing_error(self.slots, context, session.listener_kind, key_slots) {
             return self.refuse(&text);
+        }
+        if context.read_only.is_on {
+            return self.refuse(READ_ONLY_SETTING_ERROR);
         }
         if !self.clients.migrate_targets.is_enabled {
             return self.refuse("ERR this program cannot connect out: use DUMP and RESTORE");

@@ -10,7 +10,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::blocking::leader::peeks::peek_keys;
 use crate::shard::features::blocking::leader::rounds::add_round_request;
 use crate::shard::features::keyspace::leader::sweeps::{count_keys, list_keys, sweep_shard};
-use crate::shard::features::messaging::leader::add_wait_in_slots;
+use crate::shard::features::messaging::leader::{ClientsRequest, add_wait_in_slots};
 use crate::shard::features::pubsub::leader::resubscription::end_resubscription;
 use crate::shard::features::transactions::leader::locks::renew_all;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotWorkRequest};
@@ -106,6 +106,11 @@ impl Slots {
             }
             Some(it @ (ShardMessage::RenewRequest(_) | ShardMessage::KillScripts { .. })) => {
                 return self.submissions.add_message(env, it, work.head.source.node, requester);
+            }
+            Some(ShardMessage::CheckReadOnly { .. }) if led_slot.is_none() => {
+                env.context.uses_messaging = true;
+                let (source, body) = (work.head.source, work.body.to_vec());
+                return self.clients_requests.push_back(ClientsRequest { source, requester, body });
             }
             Some(ShardMessage::CacheReport(report)) if led_slot.is_none() => {
                 let (cache, now) = (env.context.cache.as_ref(), env.context.now.moment);

@@ -1,8 +1,7 @@
 //! The slow path of a request: it is executed, held until the leader is known, or redirected.
 
-use piccolo_command::Command;
 use piccolo_command::databases::SCRIPT_FEATURES;
-use piccolo_command::run::{Execution, any_command};
+use piccolo_command::run::Execution;
 use piccolo_command::script::ScriptLimits;
 use piccolo_resp::reply::Reply;
 use piccolo_resp::{Args, reply};
@@ -29,7 +28,6 @@ use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, Sl
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::failure::passes_on;
-use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::is_error;
 use crate::shard::protocol::step::StepAnswer;
 use crate::shard::replicas::locks::Admission;
@@ -344,7 +342,8 @@ impl Slots {
             reply.error(fault.text());
             return (None, Some(fault.text()));
         }
-        if let Some(error) = self.read_only_error(&env.context).filter(|_| is_new_write(kind, body))
+        if let Some(error) =
+            self.read_only_error_for_request(&env.context, (slot, database), kind, body)
         {
             reply.error(error);
             return (None, Some(error));
@@ -432,14 +431,6 @@ impl Slots {
         self.end_execution(context);
         slot
     }
-}
-
-/// A popped element that no client has received must still be put back.
-#[cold]
-fn is_new_write(kind: Kind, body: &[u8]) -> bool {
-    any_command(kind.into(), body, Command::is_write)
-        && !(kind == Kind::Internal
-            && matches!(Internal::decode(body), Some(Internal::Return { .. })))
 }
 
 #[cfg(test)]

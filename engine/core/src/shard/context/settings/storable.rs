@@ -9,6 +9,7 @@ use crate::shard::context::Context;
 use crate::users::Assignment;
 
 pub(crate) const EVENTS: &str = "notify-keyspace-events";
+pub(crate) const READ_ONLY: &str = "read-only";
 pub(crate) const REPLICAS: &str = "replicas";
 
 /// A smaller limit is a forgotten unit, and could evict every key of the cluster.

@@ -37,7 +37,7 @@ pub(crate) enum EndOfWait {
     Unblocked,
     /// A member whose version has no blocking commands has joined.
     OldMember,
-    /// The client's user has lost the permission, and gets this error.
+    /// The client's user has lost the permission, or writes are refused. It gets this error.
     Denied(Box<str>),
     /// The node stops, and closes the connection.
     Shutdown,

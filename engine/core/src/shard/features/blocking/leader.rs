@@ -70,9 +70,9 @@ pub(crate) fn run_take_request(
         }
         let wait = (wait != 0).then_some((source.node, source.shard, wait));
         let is_repeat = mode != TakeMode::First;
-        let yields = mode == TakeMode::Fence
-            && !wait
-                .is_some_and(|it| rounds::is_held_by(replicas, replicas.slot_at(slot_index), it));
+        let is_held = |wait| rounds::is_held_by(replicas, replicas.slot_at(slot_index), wait);
+        let yields = mode == TakeMode::Fence && !wait.is_some_and(is_held)
+            || env.context.read_only_error_for(command).is_some();
         let receipt = command.is_write().then_some(Receipt { key, number, is_repeat });
         if let Some(receipt) = receipt
             && env.context.members.over.contains(&source.node)

@@ -100,7 +100,8 @@ async fn take_in_order(call: &mut BlockingCall, runs: Vec<usize>) {
 }
 
 pub(super) fn may_take(call: &BlockingCall) -> bool {
-    client(call).is_some() && !with_shard(|shard| is_paused(shard, call))
+    let is_refused = |io: &ShardIo<'_>| io.env.context.read_only_error_for(call.command).is_some();
+    client(call).is_some() && !with_shard(|shard| is_paused(shard, call) || is_refused(shard))
 }
 
 /// Tries to pop or read the keys of one run, and replies if that ends the command. Closes its
@@ -443,6 +444,8 @@ fn end_of_wait(io: &ShardIo<'_>, call: &BlockingCall, client: ConnectionId) -> O
     } else if let Some(denial) = user.and_then(|it| it.check(call.command, &call.args()).err()) {
         context.own_shared_counters().calls.count_rejected(call.command.number);
         Some(EndOfWait::Denied(deny(context, session, denial).into()))
+    } else if let Some(error) = context.read_only_error_for(call.command) {
+        Some(EndOfWait::Denied(error.into()))
     } else if !context.members.supports(MESSAGING) {
         Some(EndOfWait::OldMember)
     } else {

@@ -105,7 +105,7 @@ impl<O: Observer> Replicas<O> {
         if !self.lacks_memory(&env.context, slot_index) {
             return false;
         }
-        if !env.context.memory.policy.evicts() {
+        if !env.context.memory.policy.evicts() || env.context.read_only.is_on {
             return true;
         }
         if self.eviction.continue_pause(&env.context) {
@@ -164,7 +164,8 @@ impl<O: Observer> Replicas<O> {
         slot: Option<Slot>,
         args: &Args<'_>,
     ) -> Option<&'static str> {
-        if let Some(text) = self.disk_fault_error_for(context, command, slot, args) {
+        let of_disk = || self.disk_fault_error_for(context, command, slot, args);
+        if let Some(text) = context.read_only_error_for(command).or_else(of_disk) {
             return Some(text);
         }
         let memory = &context.memory;
@@ -201,6 +202,9 @@ impl<O: Observer> Replicas<O> {
         context: &Context,
         mut commands: impl Iterator<Item = (&'a Command, Option<Slot>, &'a [u8])> + Clone,
     ) -> Option<&'static str> {
+        if context.read_only.is_on {
+            return commands.find_map(|(command, ..)| context.read_only_error_for(command));
+        }
         let of_disk = self.own_disk_fault().and_then(|_| {
             commands.clone().find_map(|(command, slot, body)| {
                 with_args(body, |args| self.disk_fault_error_for(context, command, slot, args))?

@@ -10,6 +10,7 @@ use crate::directives::{self, Change, Definition, Effect, RunningConfig, TABLE};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
+use crate::shard::context::settings::storable::READ_ONLY;
 
 const NO_WAL_ERROR: &str =
     "persistence cannot be turned on at run time: restart the server with this setting";
@@ -125,6 +126,8 @@ pub(super) fn running_config(context: &Context) -> Option<RunningConfig> {
     let redis = context.settings.redis.as_ref().filter(|it| it.config_file.is_some())?;
     let (mut changed, users) = (all(context, ListenerKind::Client), &context.users);
     // `piccolo config set` stores a setting without CONFIG SET.
+    // It is no directive, and the data directory keeps it.
+    changed.remove(READ_ONLY);
     changed.retain(|name, _| {
         users.shared.settings.stored(name).is_some() || redis.changed_names().contains(name)
     });

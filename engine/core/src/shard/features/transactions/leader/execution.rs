@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use piccolo_command::Command;
 use piccolo_command::footprint::Footprint;
-use piccolo_command::run::{Execution, any_command};
+use piccolo_command::run::{Execution, READ_ONLY_SETTING_ERROR, any_command};
 use piccolo_command::script::ScriptingState;
 use piccolo_resp::Span;
 use piccolo_schema::database::Database;
@@ -30,6 +30,7 @@ use crate::shard::mesh::too_long;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{AttemptId, Commands, Run, RunMode, StepAnswer, TimeReport};
 use crate::shard::replicas::local_slot::LocalSlot;
+use crate::shard::replicas::read_only::changes_data;
 
 const SCRIPT_WRITES_ERROR: &[u8] = b"-LIMIT a script across slots may write at most \
     script-memory-max to each slot. Nothing was changed; raise that setting.\r\n";
@@ -157,6 +158,10 @@ impl Participant<'_> {
         is_remote: bool,
     ) -> Vec<u8> {
         let Commands { kind, format, body, .. } = commands;
+        // A refusal only at the commit would also fail the reads of the same batch.
+        if self.env.context.read_only.is_on && changes_data(kind, body) {
+            return format!("-{READ_ONLY_SETTING_ERROR}\r\n").into_bytes();
+        }
         if let Some(text) =
             self.replicas.oom_error_for_slot(self.env, self.slot_index, database, body.len())
             && !ignores_memory
@@ -205,6 +210,11 @@ impl Participant<'_> {
                 Ok(StepAnswer::Read)
             }
             Some(_) if is_aborted => return reply,
+            // The step has only deleted expired keys, and a commit of that would be refused.
+            Some(_) if self.env.context.read_only.is_on => {
+                self.locks().holder(id).into_iter().for_each(|it| it.writes.drop_copies());
+                Ok(StepAnswer::Read)
+            }
             Some(change) if mode == RunMode::Keep => self.keep(run, change),
             Some(_) => Ok(StepAnswer::Read),
         };

@@ -60,7 +60,7 @@ impl HiddenKey {
 
 /// Whether every node that may come to lead a slot knows hidden keys.
 pub(crate) fn are_supported(context: &Context) -> bool {
-    context.members.supports(RELEASE_0_6) && !context.conditions.disks.forbid_hidden_keys
+    context.members.supports(RELEASE_0_6) && !context.conditions.disks.has_member_before_0_6
 }
 
 impl Participant<'_> {

@@ -1,0 +1,151 @@
+//! The setting `read-only` under crashes and partitions: a positive reply to its query means that
+//! the data is final.
+
+use piccolo_sim::client::Expected;
+use piccolo_sim::cluster::StartMode;
+use piccolo_sim::for_seeds;
+use piccolo_sim::reply::Value;
+
+use super::*;
+
+const QUERY: &str = "PICCOLO.BACKUP GET READ-ONLY";
+const KEYS: usize = 12;
+
+fn begin(world: &mut World, host: usize, commands: &str) -> usize {
+    let client = world.add_scripted_client(host);
+    let commands = commands.split("; ").map(|it| (it.to_owned(), Expected::Recorded));
+    world.send_pipeline_now(client, commands.collect());
+    client
+}
+
+fn call(world: &mut World, host: usize, command: &str) -> Value {
+    let client = begin(world, host, command);
+    world.finish_script(client);
+    world.close_pipeline(client).pop().unwrap_or(Value::Error("closed".into()))
+}
+
+/// Repeats a command until its reply `is_wanted`.
+fn call_until(
+    world: &mut World,
+    host: usize,
+    command: &str,
+    is_wanted: impl Fn(&Value) -> bool,
+) -> Value {
+    let mut replies = (0..100).map(|_| {
+        world.run(SECOND / 20);
+        call(world, host, command)
+    });
+    replies.find(is_wanted).unwrap_or_else(|| panic!("{command} at host {host}"))
+}
+
+fn set(world: &mut World, host: usize, value: &str) {
+    let command = format!("CONFIG SET read-only {value}");
+    call_until(world, host, &command, |reply| matches!(reply, Value::Status(_)));
+}
+
+fn confirm(world: &mut World, host: usize) -> Value {
+    call_until(world, host, QUERY, |reply| matches!(reply, Value::Integer(1..)))
+}
+
+/// Starts writes of many kinds at every running host, over some milliseconds.
+fn begin_writes(world: &mut World) -> Vec<usize> {
+    let mut clients = Vec::new();
+    for host in world.running().repeat(4) {
+        let [a, b] = [(); 2].map(|()| world.time.random_below(KEYS));
+        let commands = match world.time.random_below(5) {
+            0 => format!("INCR n{a}; INCR n{b}"),
+            1 => format!("MULTI; INCR n{a}; INCR n{b}; EXEC"),
+            2 => format!("RPUSH l{a} x; LMOVE l{a} l{b} LEFT LEFT"),
+            3 => format!("RPUSH l{a} x x; BLPOP l{b} l{a} 1"),
+            _ => format!("EVAL redis.call('incr',KEYS[1])redis.call('incr',KEYS[2]) 2 n{a} n{b}"),
+        };
+        clients.push(begin(world, host, &commands));
+        let pause = world.time.random_micros(0..=500);
+        world.run(pause);
+    }
+    clients
+}
+
+fn contents(world: &mut World, host: usize) -> Vec<Value> {
+    let reads = (0..KEYS).flat_map(|key| [format!("GET n{key}"), format!("LLEN l{key}")]);
+    reads.map(|it| call_until(world, host, &it, |it| !matches!(it, Value::Error(_)))).collect()
+}
+
+/// Crashes `victim` or cuts it off.
+fn fail(world: &mut World, victim: usize) {
+    if world.time.random_below(2) == 0 {
+        world.kill(victim);
+    } else {
+        let others = (0..4).filter(|host| *host != victim);
+        world.network.cuts.extend(others.flat_map(|it| [(victim, it), (it, victim)]));
+    }
+}
+
+fn repair(world: &mut World, victim: usize) {
+    world.network.heal();
+    if !world.running().contains(&victim) {
+        world.start(victim, &StartMode::Join(world.running()));
+    }
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn no_write_follows_a_positive_reply_under_random_faults() {
+    for_seeds("no_write_follows_a_positive_reply_under_random_faults", 0..8, |seed| {
+        let mut world = World::with_replicas(seed, &[1, 2, 1 + (seed % 2) as u16, 1], 3);
+        let world = &mut world;
+        for host in (0..4).filter(|_| seed % 4 < 2) {
+            world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);
+        }
+        world.checkers.allow_slow_replies = true;
+        start_all(world, 3);
+        world.settle(60 * SECOND);
+        let mut numbers = Vec::new();
+        for phase in 0..2 {
+            let victim = world.time.random_below(3);
+            let (host, second_victim) = ((victim + 1) % 3, (victim + 2) % 3);
+            let mut clients = begin_writes(world);
+            // The victim misses the change, or fails while it spreads.
+            if world.time.random_below(2) == 0 {
+                clients.push(begin(world, host, "CONFIG SET read-only yes"));
+                clients.extend(begin_writes(world));
+            }
+            fail(world, victim);
+            clients.extend(begin_writes(world));
+            set(world, host, "yes");
+            let number = confirm(world, host);
+            let confirmed = contents(world, host);
+
+            repair(world, victim);
+            if phase == 0 {
+                world.start(3, &StartMode::Join(vec![host]));
+            }
+            for step in 0..16 {
+                if step == 8 {
+                    world.settle(120 * SECOND);
+                    fail(world, second_victim);
+                }
+                clients.extend(begin_writes(world));
+                let pause = world.time.random_micros(0..=600_000);
+                world.run(pause);
+            }
+            repair(world, second_victim);
+            world.run(3 * SECOND);
+            world.settle(120 * SECOND);
+            assert_eq!(contents(world, victim), confirmed);
+            assert!(!numbers.contains(&number));
+            assert!(status_at(world, victim).1.contains("the cluster is read-only"));
+            // A node that was cut off may hold a popped element, and then the reply is 0.
+            assert!([&number, &Value::Integer(0)].contains(&&call(world, victim, QUERY)));
+            numbers.push(number);
+
+            clients.into_iter().for_each(|client| drop(world.close_pipeline(client)));
+            set(world, victim, "no");
+            assert_eq!(call(world, host, QUERY), Value::Integer(0));
+            for key in 0..KEYS {
+                call_until(world, host, &format!("INCR n{key}"), |it| it.number().is_some());
+            }
+            settle_and_assert_ok(world);
+        }
+    });
+}
