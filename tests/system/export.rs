@@ -2,6 +2,7 @@
 //!
 //! `PICCOLO_EXPORT_KEYS=1000000` runs the first two tests at full size.
 
+mod backups;
 mod failures;
 mod keys;
 mod under_load;

@@ -24,6 +24,16 @@ def test_a_pipe_carries_a_compressed_backup(it: Setup) -> None:
     it.fails("restore -", 1, "standard input is truncated", backup[:-1])
 
 
+def test_an_export_reads_the_latest_backup_in_s3(it: Setup, tmp_path: Path) -> None:
+    for value in ("earlier", "later"):
+        it.client.call("SET", "k", value)
+        it.succeeds("backup s3://backups/exported/")
+    it.succeeds(f"export {tmp_path}/dump.rdb --backup s3://backups/exported/")
+    it.client.call("FLUSHALL")
+    it.succeeds(f"import {tmp_path}/dump.rdb --to {it.address}")
+    assert it.client.call("GET", "k") == b"later"
+
+
 def test_a_directory_loses_only_older_backups_with_generated_names(
     it: Setup, tmp_path: Path
 ) -> None:

@@ -81,7 +81,7 @@ fn a_user_with_the_documented_rules_exports_over_tls() {
 }
 
 #[track_caller]
-fn fails(command: &mut Command, path: &Path, code: i32, cause: &str) -> String {
+pub(super) fn fails(command: &mut Command, path: &Path, code: i32, cause: &str) -> String {
     fs::write(path, "REDIS0010").unwrap();
     let output = expect(command, code, cause);
     assert!(output.ends_with("; no file was written or changed\n"), "{output}");
