@@ -100,7 +100,10 @@ impl<O: Observer> Replicas<O> {
             Some(
                 Internal::Forget { .. } | Internal::Subscribe { .. } | Internal::Unsubscribe { .. },
             ) => false,
-            _ => database != Database::SCRIPTS && changes_data(kind.into(), body),
+            // SCRIPT FLUSH and SCRIPT LOAD. The function libraries are in the same database.
+            Some(Internal::FlushDatabase) if database == Database::SCRIPTS => false,
+            None if kind == Kind::Command && database == Database::SCRIPTS => false,
+            _ => changes_data(kind.into(), body),
         }
     }
 }

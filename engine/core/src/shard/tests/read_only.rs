@@ -255,6 +255,7 @@ fn the_query_waits_until_a_popped_element_is_delivered_or_put_back() {
     node.run(&["RPUSH k job"]);
     let worker = connect(&mut node.shards[0]);
     node.send(worker, "BLPOP k 0");
+    (0..10).for_each(|_| node.wait(1));
     node.set("yes");
     assert!(!node.shards[0].output(worker).is_empty());
     node.send(node.client, QUERY);
