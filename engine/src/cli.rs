@@ -135,9 +135,10 @@ pub(crate) enum CommandLine {
     /// replace keys of the same names. The source is only read.
     ///
     /// Stop the writers of a running server first: if its keys change during the import, the
-    /// command exits with 1. To go back to Redis, give Piccolo as the source and Redis as --to.
+    /// command exits with 1. With --follow, the writers keep running, and stop only for the
+    /// cut-over.
     ///
-    /// With --follow, the writers keep running, and stop only for the cut-over.
+    /// To move to Redis, Valkey or another cluster, give Piccolo as the source.
     #[command(mut_args = ImportModeFlags::make_source_optional)]
     Import {
         #[command(flatten)]

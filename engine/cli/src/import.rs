@@ -2,8 +2,8 @@
 //!
 //! The layers, each of which uses only those below it:
 //!
-//! * `mode` chooses between one copy, `follow` and `verify`. The last two connect both `sides`.
-//!   `startup` is one copy into a node of this process.
+//! * `mode` chooses between one copy, `follow` (for Redis), `follow_piccolo` and `verify`. The last
+//!   three connect both `sides`. `startup` is one copy into a node of this process.
 //! * A `source` reads keys, and `target_cluster` writes them. Neither uses the other.
 //! * `keys` is the stream between them. `remote` talks to one server, and alone waits and retries.
 //! * `digest`, `error` and `progress` serve all layers.
@@ -11,6 +11,7 @@
 mod digest;
 pub(crate) mod error;
 mod follow;
+mod follow_piccolo;
 mod keys;
 mod mode;
 pub(crate) mod progress;
@@ -128,8 +129,17 @@ pub fn run_with_tls(
     }
 }
 
-/// The source, unless it is a file, and the target.
+/// The source, unless it is a file, and the target. Each is one server.
 fn parse_addresses(
+    flags: &ImportFlags,
+    tls: &ImportTlsFlags,
+) -> Result<(Option<Address>, Address), ImportError> {
+    let (from, to) = parse_address_lists(flags, tls)?;
+    from.iter().chain([&to]).try_for_each(Address::check_is_one_node)?;
+    Ok((from, to))
+}
+
+fn parse_address_lists(
     flags: &ImportFlags,
     tls: &ImportTlsFlags,
 ) -> Result<(Option<Address>, Address), ImportError> {

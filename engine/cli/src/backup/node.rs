@@ -66,6 +66,13 @@ impl Node {
         Self { connection, role: Role::Source, id, timeout }
     }
 
+    /// A source that has answered an import at this address.
+    pub(crate) fn known_source(address: Address, timeout: Duration) -> Self {
+        let mut connection = RetryingConnection::to_known_server(address, timeout);
+        connection.has_only_small_requests = true;
+        Self { connection, role: Role::Source, id: RandomState::new().hash_one(()), timeout }
+    }
+
     pub(super) fn shows_progress(&self) -> bool {
         self.connection.shows_progress()
     }

@@ -1,9 +1,11 @@
 //! Takes a backup: reads every shard's stream until all slots are scanned, and then makes the cut.
 
 pub(super) mod follow;
+pub(crate) mod watch;
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
@@ -50,11 +52,23 @@ struct Attempt {
     hold: Duration,
 }
 
-struct Backup<'a> {
+/// Receives the pieces of all shards' streams.
+pub(crate) trait PieceSink {
+    /// Fails with `InvalidData` if the records are malformed.
+    fn add_piece(&mut self, stream: u64, piece: &Piece<'_>) -> io::Result<()>;
+}
+
+impl PieceSink for Writer<File> {
+    fn add_piece(&mut self, stream: u64, piece: &Piece<'_>) -> io::Result<()> {
+        self.add(stream, piece)
+    }
+}
+
+struct Backup<'a, S = Writer<File>> {
     node: &'a mut Node,
     path: &'a Path,
     allows_deferred_ttls: bool,
-    writer: Writer<File>,
+    writer: S,
     streams: Streams,
     /// By the ids of their streams.
     shards: BTreeMap<u64, Shard>,
@@ -80,8 +94,9 @@ pub(crate) fn take(
     allows_deferred_ttls: bool,
     sections: Vec<(SectionKind, Vec<u8>)>,
 ) -> Result<Manifest, BackupError> {
-    let file = file.try_clone().map_err(|error| BackupError::Write(path.into(), error))?;
-    let mut backup = Backup::start(node, file, path, allows_deferred_ttls)?;
+    let writer = file.try_clone().and_then(Writer::new);
+    let writer = writer.map_err(|error| BackupError::Write(path.into(), error))?;
+    let mut backup = Backup::start(node, writer, path, allows_deferred_ttls)?;
     for (kind, bytes) in sections {
         backup.writer.add_section(kind, bytes);
     }
@@ -94,10 +109,21 @@ pub(crate) fn take(
     finished.map(|()| manifest).map_err(|error| BackupError::Write(path.into(), error))
 }
 
-impl<'a> Backup<'a> {
+impl Backup<'_> {
+    /// Comes between the scan and the cut, which fails if the cluster was replaced meanwhile.
+    fn add_origin(&mut self) -> Result<(), BackupError> {
+        let eras: Vec<u8> = self.starts.eras.iter().flatten().flatten().copied().collect();
+        let history = rapidhash::v3::rapidhash_v3(&eras) as u32;
+        let origin = Origin { history, cluster: self.node.cluster()? };
+        self.writer.add_section(SectionKind::Origin, origin.encode());
+        Ok(())
+    }
+}
+
+impl<'a, S: PieceSink> Backup<'a, S> {
     fn start(
         node: &'a mut Node,
-        file: File,
+        writer: S,
         path: &'a Path,
         allows_deferred_ttls: bool,
     ) -> Result<Self, BackupError> {
@@ -109,7 +135,7 @@ impl<'a> Backup<'a> {
             node,
             path,
             allows_deferred_ttls,
-            writer: Writer::new(file).map_err(|error| BackupError::Write(path.into(), error))?,
+            writer,
             streams: Streams::default(),
             shards: BTreeMap::new(),
             opened_streams: BTreeMap::new(),
@@ -151,15 +177,6 @@ impl<'a> Backup<'a> {
                 return Err(if keeps_up { no_cut } else { BackupError::Overflow });
             }
         }
-    }
-
-    /// Comes between the scan and the cut, which fails if the cluster was replaced meanwhile.
-    fn add_origin(&mut self) -> Result<(), BackupError> {
-        let eras: Vec<u8> = self.starts.eras.iter().flatten().flatten().copied().collect();
-        let history = rapidhash::v3::rapidhash_v3(&eras) as u32;
-        let origin = Origin { history, cluster: self.node.cluster()? };
-        self.writer.add_section(SectionKind::Origin, origin.encode());
-        Ok(())
     }
 
     /// The manifest of the last cut, without blocks.
@@ -287,7 +304,10 @@ impl<'a> Backup<'a> {
                 // The allowance lets a healthy cluster be backed up with `--wait 0`.
                 self.deadline = Deadline::after(self.node.timeout + HOLD_LEASE);
             }
-            self.writer.add(stream, &piece).map_err(|it| BackupError::Write(self.path.into(), it))
+            self.writer.add_piece(stream, &piece).map_err(|error| match error.kind() {
+                ErrorKind::InvalidData => BackupError::Malformed(self.node.name()),
+                _ => BackupError::Write(self.path.into(), error),
+            })
         })
     }
 

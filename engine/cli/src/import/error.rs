@@ -6,6 +6,7 @@ use piccolo_program::exit::USAGE;
 use piccolo_rdb::RdbError;
 use piccolo_text::plural::count_phrase;
 
+use crate::backup::BackupError;
 use crate::tls::advice_unless_tls;
 
 const QUOTED_BYTES_MAX: usize = 100;
@@ -89,6 +90,18 @@ pub enum FollowError {
          without --follow"
     )]
     ReplicationRefused(String, String),
+    /// The changes of a Piccolo source cannot be read.
+    #[error(transparent)]
+    Changes(Box<BackupError>),
+    /// The target cannot hold these keys or libraries, which earlier lines have named.
+    #[error("the target cannot hold {0}: change or delete them, or choose another target")]
+    CannotHold(String),
+    /// This key differs, although the source has not changed it since it was copied.
+    #[error(
+        "{0}, although the source has not changed it: the target has evicted it, or other clients \
+         write to the target"
+    )]
+    Altered(String),
     /// The source has this, which the target cannot hold.
     #[error("cannot follow {0}")]
     Unsupported(String),

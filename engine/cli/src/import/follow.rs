@@ -47,7 +47,7 @@ use crate::deadline::pause;
 /// Each restart makes the source fork, so a cause that recurs ends the command.
 const RESTARTS_MAX: usize = 5;
 /// Longer than the default `--leader-wait`, for which a node may still retry an unanswered write.
-const UNANSWERED_WRITE_TIME_MAX: Duration = Duration::from_secs(6);
+pub(super) const UNANSWERED_WRITE_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// The flags that affect replication and the cut-over.
 pub(super) struct Options {
@@ -115,6 +115,6 @@ fn run_sessions(
 }
 
 #[expect(clippy::disallowed_methods, reason = "a CLI command; nodes never run this")]
-fn now() -> Instant {
+pub(super) fn now() -> Instant {
     Instant::now()
 }

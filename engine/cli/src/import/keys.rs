@@ -26,6 +26,15 @@ pub(crate) trait KeySink {
 
     fn string(&mut self, key: &[u8], value: &[u8], expiry: Option<i64>) -> Result<(), ImportError>;
 
+    /// A string with a content type, which is counted as dropped if the target cannot store it.
+    fn string_with_metadata(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        metadata: &[u8],
+        expiry: Option<i64>,
+    ) -> Result<(), ImportError>;
+
     fn collection(&mut self, key: &[u8], kind: Kind, expiry: Option<i64>) -> impl CollectionSink;
 
     fn stream(&mut self, key: &[u8], expiry: Option<i64>) -> Result<impl StreamSink, ImportError>;

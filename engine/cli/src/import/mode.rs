@@ -3,30 +3,43 @@
 use std::io::Write;
 use std::time::Duration;
 
-use clap::{Arg, Args, Command};
+use clap::{Arg, Args, Command, ValueEnum};
 
 use super::error::{FollowError, ImportError};
 use super::sides::{Databases, Sides};
-use super::{ImportFlags, ImportTlsFlags, follow, parse_addresses, run_with_tls, verify};
+use super::{
+    ImportFlags, ImportTlsFlags, follow, follow_piccolo, parse_address_lists, parse_addresses,
+    run_with_tls, verify,
+};
 
 /// They are no fields of [`ImportFlags`], which users of the released library may build with a
 /// literal.
 #[derive(Args, Debug, Clone, Default)]
 pub struct ImportModeFlags {
-    /// Attach to the source as a replica, and apply its writes until Ctrl-C starts the cut-over
+    /// Copy the source's writes too, until the cut-over: Ctrl-C starts it for Redis, and
+    /// `piccolo config set read-only yes` for Piccolo
     #[arg(long)]
     follow: bool,
     /// Compare the source with the target instead of copying, as the cut-over of --follow does
     #[arg(long)]
     verify: bool,
-    /// Shorten the cut-over: compare only the numbers of keys
+    /// Do not compare all keys; for a Redis source, this shortens the cut-over
     #[arg(long, requires = "follow", conflicts_with = "verify")]
     no_verify: bool,
+    /// Follow a Piccolo source although the target cannot hold this
+    #[arg(long, requires = "follow", value_name = "WHAT")]
+    drop: Option<Droppable>,
     #[command(flatten)]
     link: follow::LinkFlags,
     /// Only let the target's keys expire again, after --follow was killed; needs no source
     #[arg(long, conflicts_with_all = ["follow", "verify"])]
     restore_ttls: bool,
+}
+
+#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
+enum Droppable {
+    /// The content types of strings that were written over REST
+    ContentTypes,
 }
 
 impl ImportModeFlags {
@@ -67,15 +80,27 @@ impl ImportModeFlags {
         if self.restore_ttls {
             return restore_ttls(flags, tls, out);
         }
-        let (Some(source), target) = parse_addresses(flags, tls)? else {
+        let (Some(source), target) = parse_address_lists(flags, tls)? else {
             return usage("--follow and --verify need a redis:// source");
         };
         if self.verify && flags.allow_stale {
             return usage("--verify needs a source without writers, so it excludes --allow-stale");
         }
         let sides = Sides { source, target, timeout: Duration::from_secs(flags.wait.into()) };
+        let verifies = !self.no_verify && !flags.allow_stale;
+        if self.follow && follow_piccolo::applies(&sides)? {
+            if flags.allow_stale {
+                return usage(
+                    "a Piccolo source is read-only at the cut-over: remove --allow-stale",
+                );
+            }
+            let drops_content_types = self.drop == Some(Droppable::ContentTypes);
+            let options = follow_piccolo::Options { verifies, drops_content_types };
+            return follow_piccolo::run(&sides, options, out);
+        }
+        sides.source.check_is_one_node()?;
+        sides.target.check_is_one_node()?;
         if self.follow {
-            let verifies = !self.no_verify && !flags.allow_stale;
             let (link, allows_stale) = (self.link.clone(), flags.allow_stale);
             follow::run(&sides, &follow::Options { link, allows_stale, verifies }, out)
         } else {

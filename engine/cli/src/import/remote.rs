@@ -5,5 +5,6 @@ pub(crate) mod bulk;
 pub(crate) mod connection;
 pub(crate) mod content;
 pub(crate) mod info;
+pub(crate) mod metadata;
 pub(crate) mod pages;
 pub(crate) mod socket;

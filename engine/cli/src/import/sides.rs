@@ -6,6 +6,7 @@ use piccolo_schema::database::Database;
 
 use super::error::ImportError;
 use super::remote::address::Address;
+use super::remote::bulk::database_size;
 use super::remote::connection::RetryingConnection;
 use super::remote::info::Info;
 use super::source::server::SourceDeployment;
@@ -66,6 +67,38 @@ impl Sides {
 
     pub(super) fn lock_target(&self) -> Result<TargetLock, ImportError> {
         TargetLock::acquire(|| self.connect_target(), self.databases().targets())
+    }
+
+    pub(super) fn check_target_is_empty(
+        &self,
+        target: &mut RetryingConnection,
+        info: &Info,
+    ) -> Result<(), ImportError> {
+        if self.count_target_keys(target, info)? > 0 {
+            let why = "has keys, but --follow needs empty databases: flush them, or name an empty \
+                       one in --to";
+            return Err(self.target.unusable_error(why));
+        }
+        Ok(())
+    }
+
+    /// Counts the keys in the databases that are written to.
+    pub(super) fn count_target_keys(
+        &self,
+        target: &mut RetryingConnection,
+        info: &Info,
+    ) -> Result<usize, ImportError> {
+        let databases = self.databases().existing_targets(info);
+        if !info.is_piccolo() {
+            let counts = Info::fetch(target)?;
+            let selected = counts.key_counts_by_database().filter(|it| databases.contains(&it.0));
+            return Ok(selected.map(|(_, keys)| keys).sum());
+        }
+        // Piccolo's INFO omits the keys of nodes that do not respond.
+        databases.into_iter().try_fold(0, |count, database| {
+            target.select(database);
+            Ok(count + database_size(target)?)
+        })
     }
 
     /// Another connection to the target, which must have been opened before.

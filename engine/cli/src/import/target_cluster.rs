@@ -24,6 +24,7 @@ use super::progress::{print_line, unix_millis};
 use super::remote::address::Address;
 use super::remote::connection::RetryingConnection;
 use super::remote::info::Info;
+use super::remote::metadata;
 use super::remote::socket::{Request, encode_command, is_error};
 
 /// The number of commands at which a batch is sent. It is sent whole before any reply is read, so
@@ -42,11 +43,13 @@ pub(crate) struct Target {
     pub(crate) stream_support: Option<StreamSupport>,
     /// Whether the target can store each module type that has occurred.
     stores_type: BTreeMap<&'static str, bool>,
+    /// `None` until the first string with metadata.
+    stores_metadata: Option<bool>,
     /// The key of which only the first parts are written.
     pub(crate) incomplete_key: Option<Vec<u8>>,
     /// The number of databases; a Redis has 16 unless configured otherwise.
     databases: usize,
-    connection: RetryingConnection,
+    pub(crate) connection: RetryingConnection,
     /// The target's `INFO` before the import, to detect a restart or evictions afterwards.
     pub(crate) info_at_start: Info,
     /// The only source database to import. If `None`, each database keeps its number.
@@ -85,6 +88,7 @@ impl Target {
             is_dry_run: false,
             stream_support: None,
             stores_type: BTreeMap::new(),
+            stores_metadata: None,
             incomplete_key: None,
             databases,
             connection,
@@ -237,6 +241,28 @@ impl KeySink for Target {
             None => encode_command(&[b"SET", key, value]),
         };
         self.queue_key_write(request, key.len() + value.len(), expiry.is_some())
+    }
+
+    fn string_with_metadata(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        metadata: &[u8],
+        expiry: Option<i64>,
+    ) -> Result<(), ImportError> {
+        let stores_metadata = match self.stores_metadata {
+            Some(known) => known,
+            None => metadata::is_available(&mut self.connection, &self.info_at_start)?,
+        };
+        self.stores_metadata = Some(stores_metadata);
+        if !stores_metadata {
+            self.summary.dropped_content_type_count += 1;
+            return self.string(key, value, expiry);
+        }
+        let time = expiry.map(|at| at.to_string());
+        let mut words = vec![&b"PICCOLO.SETWITHMETA"[..], key, value, metadata];
+        words.extend(time.iter().flat_map(|at| [b"PXAT", at.as_bytes()]));
+        self.queue_key_write(encode_command(&words), key.len() + value.len(), expiry.is_some())
     }
 
     fn collection(&mut self, key: &[u8], kind: Kind, expiry: Option<i64>) -> impl CollectionSink {

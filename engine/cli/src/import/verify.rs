@@ -18,6 +18,8 @@ use super::progress::{Progress, unix_millis};
 use super::remote::bulk;
 use super::remote::connection::RetryingConnection;
 use super::remote::content::{Item, Read, property};
+use super::remote::info::Info;
+use super::remote::metadata;
 use super::remote::socket::is_unknown_command;
 use super::sides::{Databases, Sides};
 use super::source::server::SourceDeployment;
@@ -46,14 +48,15 @@ pub(super) fn run(
         }
     };
     let total: usize = databases.iter().filter_map(|(number, _)| key_counts.get(number)).sum();
+    let mut target = sides.connect_target();
     let mut comparison = Comparison {
+        compares_metadata: have_metadata(&mut source.nodes[0].0, &mut target)?,
         progress: Progress::start("verifying", total as u64),
         is_stopped,
         key_count: 0,
         difference_count: 0,
         lines: Vec::new(),
     };
-    let mut target = sides.connect_target();
     for (source_database, target_database) in databases {
         target.select(target_database);
         // The source may not even have a database in which it has no keys.
@@ -71,7 +74,19 @@ pub(super) fn run(
     comparison.finish(out)
 }
 
+/// Whether both sides store content types.
+pub(super) fn have_metadata(
+    source: &mut RetryingConnection,
+    target: &mut RetryingConnection,
+) -> Result<bool, ImportError> {
+    let has_metadata = |server: &mut RetryingConnection| {
+        Info::fetch(server).and_then(|info| metadata::is_available(server, &info))
+    };
+    Ok(has_metadata(source)? && has_metadata(target)?)
+}
+
 struct Comparison<'a> {
+    compares_metadata: bool,
     progress: Progress,
     is_stopped: &'a dyn Fn() -> bool,
     key_count: usize,
@@ -85,6 +100,7 @@ struct Fingerprint {
     expiry: i64,
     /// The sum of the hashes of the value's items; `None` if it has no unexpired ones.
     content: Option<u64>,
+    metadata: Vec<u8>,
 }
 
 impl Fingerprint {
@@ -112,7 +128,7 @@ impl Comparison<'_> {
                 break;
             }
             let start = unix_millis();
-            found = differences(source, target, &keys, expired_until)?;
+            found = differences(source, target, &keys, expired_until, self.compares_metadata)?;
             keys = found.iter().map(|(key, _)| *key).collect();
             // The next round ignores what may expire before it ends.
             expired_until = unix_millis() + 2 * (unix_millis() - start) + CLOCK_SKEW_MILLIS_MAX;
@@ -138,7 +154,7 @@ impl Comparison<'_> {
             let counts = bulk::query(master, &[b"EXISTS"], &own, value::integer)?;
             surplus.extend(own.iter().zip(counts).filter(|it| it.1 == 0).map(|(key, _)| *key));
         }
-        let found = fingerprints(target, &surplus, unix_millis() + CLOCK_SKEW_MILLIS_MAX)?;
+        let found = fingerprints(target, &surplus, unix_millis() + CLOCK_SKEW_MILLIS_MAX, false)?;
         for (key, _) in surplus.iter().zip(found).filter(|(_, found)| found.is_some()) {
             self.add_key(target.database(), key, "is only in the target");
         }
@@ -190,15 +206,19 @@ impl Comparison<'_> {
 }
 
 /// Reads both sides at once, and describes each key that differs.
-fn differences<'k>(
+pub(super) fn differences<'k>(
     source: &mut RetryingConnection,
     target: &mut RetryingConnection,
     keys: &[&'k [u8]],
     expired_until: i64,
+    compares_metadata: bool,
 ) -> Result<Vec<(&'k [u8], &'static str)>, ImportError> {
+    let read = |server: &mut RetryingConnection| {
+        fingerprints(server, keys, expired_until, compares_metadata)
+    };
     let (found, expected) = thread::scope(|scope| {
-        let expected = scope.spawn(|| fingerprints(source, keys, expired_until));
-        (fingerprints(target, keys, expired_until), expected.join().expect("it does not panic"))
+        let expected = scope.spawn(|| read(source));
+        (read(target), expected.join().expect("it does not panic"))
     });
     let pairs: Vec<_> = keys.iter().copied().zip(expected?.into_iter().zip(found?)).collect();
     let with_documents = pairs.iter().filter_map(|(key, (one, other))| {
@@ -213,6 +233,9 @@ fn differences<'k>(
         (Some(one), Some(other)) if one.content != other.content => Some("differs in value"),
         _ if differing.contains(key) => Some("differs in value"),
         (Some(one), Some(other)) if one.expiry != other.expiry => Some("differs in expiry time"),
+        (Some(one), Some(other)) if one.metadata != other.metadata => {
+            Some("differs in content type")
+        }
         (Some(one), Some(_)) if one.is_document() => None,
         (Some(one), Some(_)) => one.content.is_none().then_some("has a type that is not supported"),
     };
@@ -224,6 +247,7 @@ fn fingerprints(
     server: &mut RetryingConnection,
     keys: &[&[u8]],
     expired_until: i64,
+    reads_metadata: bool,
 ) -> Result<Vec<Option<Fingerprint>>, ImportError> {
     let status = |reply: &[u8]| Some(reply.strip_prefix(b"+")?.trim_ascii_end().to_vec());
     let types = bulk::query(server, &[b"TYPE"], keys, status)?;
@@ -235,6 +259,7 @@ fn fingerprints(
         }
         None => false,
     };
+    let mut metadata = metadata::read(server, if reads_metadata { keys } else { &[] })?.into_iter();
     let mut sums = vec![None; keys.len()];
     let first = |at: usize, bytes| Read::first(&types[at], bytes, has_field_expiry);
     bulk::read(server, keys, first, |_, items| {
@@ -248,7 +273,8 @@ fn fingerprints(
     let all = types.into_iter().zip(expiries).zip(sums).map(|((type_name, expiry), content)| {
         let has_expired = expiry != -1 && expiry <= expired_until;
         let is_empty = content.is_none() && matches!(&type_name[..], b"hash" | b"none");
-        (!has_expired && !is_empty).then_some(Fingerprint { type_name, expiry, content })
+        let metadata = metadata.next().unwrap_or_default();
+        (!has_expired && !is_empty).then_some(Fingerprint { type_name, expiry, content, metadata })
     });
     Ok(all.collect())
 }

@@ -164,6 +164,14 @@ impl<'a> RangeRemoval<'a> {
         [&Order::Score.sort_key(member).to_be_bytes(), member.name].concat()
     }
 
+    /// The inverse of [`Self::position_of`].
+    #[doc(hidden)]
+    pub fn score_and_name(position: &[u8]) -> Option<(f64, &[u8])> {
+        let (key, name) = position.split_first_chunk()?;
+        let key = u64::from_be_bytes(*key);
+        Some((f64::from_bits(if key >> 63 == 1 { key & !(1 << 63) } else { !key }), name))
+    }
+
     /// Appends the encoded operation to `to`.
     pub fn write(self, to: &mut Vec<u8>) {
         to.push(TAG_REMOVE_NAME_RANGE);

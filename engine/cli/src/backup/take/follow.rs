@@ -12,7 +12,7 @@ use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::cluster_backup::coordinated_cut::CutPlan;
 use piccolo_wal::cluster_backup::message::HOLD_LEASE;
 
-use super::{Attempt, Backup, Shard};
+use super::{Attempt, Backup, PieceSink, Shard};
 use crate::backup::node::Node;
 use crate::backup::recording::segment::{Coverage, Link, Segment};
 use crate::backup::sections::SectionKind;
@@ -25,7 +25,7 @@ use crate::import::remote::socket::is_error;
 /// Leaves time for the cut and a few failed attempts within a second.
 const CUT_INTERVAL: Duration = Duration::from_millis(900);
 /// A lease ends a hold only if a node fails or a slot moves during it.
-const LEASE_MIN: Duration = Duration::from_millis(200);
+pub(super) const LEASE_MIN: Duration = Duration::from_millis(200);
 /// A lease is this many times the last hold, so that cuts also succeed with slow disks.
 const LEASE_FACTOR: u32 = 3;
 
@@ -60,8 +60,9 @@ impl<'a> Follower<'a> {
         path: &'a Path,
         allows_deferred_ttls: bool,
     ) -> Result<Self, BackupError> {
-        let clone = file.try_clone().map_err(|error| BackupError::Write(path.into(), error))?;
-        let backup = Backup::start(node, clone, path, allows_deferred_ttls)?;
+        let writer = file.try_clone().and_then(Writer::new);
+        let writer = writer.map_err(|error| BackupError::Write(path.into(), error))?;
+        let backup = Backup::start(node, writer, path, allows_deferred_ttls)?;
         // Finds a node of an earlier release before the scan.
         backup.node.coordinate_cut(0, &CutPlan::new(LEASE_MIN, Vec::new()))?;
         let sections = cluster_state::read(backup.node)?;
@@ -102,6 +103,7 @@ impl<'a> Follower<'a> {
         }
         let flushed = backup.flushed;
         backup.begin_segment();
+        backup.next_attempt = Deadline::after(CUT_INTERVAL);
         writer.finish(copies.into_iter(), &mut manifest).map_err(write_error)?;
         let file = std::mem::replace(&mut self.file, next_file);
         let Some(LastCut { time: from, .. }) = last else { return Ok(Finished::Backup(file)) };
@@ -144,9 +146,9 @@ impl Drop for Follower<'_> {
     }
 }
 
-impl Backup<'_> {
+impl<S: PieceSink> Backup<'_, S> {
     /// One attempt at a cut, whose phases the node sends.
-    fn coordinated_cut(&mut self, lease: &mut Duration) -> Result<Attempt, BackupError> {
+    pub(super) fn coordinated_cut(&mut self, lease: &mut Duration) -> Result<Attempt, BackupError> {
         let slots = self.shards.values().map(|shard| varying_slot(shard, self.attempt)).collect();
         let plan = CutPlan::new(*lease, slots);
         let expiry = Deadline::after(plan.lease);
@@ -177,13 +179,12 @@ impl Backup<'_> {
     }
 
     /// Drops the state that ends with a cut.
-    fn begin_segment(&mut self) {
+    pub(super) fn begin_segment(&mut self) {
         self.streams.retain(|id| self.shards.contains_key(id));
         self.opened_streams.retain(|id, _| self.shards.contains_key(id));
         self.starts.streams.iter_mut().for_each(Vec::clear);
         self.overflow_counts.clear();
         (self.progress, self.flushed) = Default::default();
-        self.next_attempt = Deadline::after(CUT_INTERVAL);
     }
 }
 

@@ -10,7 +10,7 @@ use super::translate::Write;
 use super::writer::{Writer, describe};
 use crate::import::error::{FollowError, ImportError};
 use crate::import::remote::address::Address;
-use crate::import::remote::bulk;
+use crate::import::remote::bulk::{self, database_size};
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::info::Info;
 use crate::import::remote::socket::encode_command;
@@ -57,11 +57,7 @@ impl Applier {
             let why = "is not Piccolo: check that the source and --to are not swapped";
             return Err(sides.target.unusable_error(why));
         }
-        if applier.key_count()? > 0 {
-            let why = "has keys, but --follow needs empty databases: flush them, or name an empty \
-                       one in --to";
-            return Err(sides.target.unusable_error(why));
-        }
+        sides.check_target_is_empty(&mut applier.control, &applier.baseline)?;
         Ok(applier)
     }
 
@@ -154,14 +150,6 @@ impl Applier {
     }
 
     pub(super) fn key_count(&mut self) -> Result<usize, ImportError> {
-        self.sides.databases().existing_targets(&self.baseline).try_fold(0, |count, database| {
-            self.control.select(database);
-            Ok(count + database_size(&mut self.control)?)
-        })
+        self.sides.count_target_keys(&mut self.control, &self.baseline)
     }
-}
-
-pub(super) fn database_size(server: &mut RetryingConnection) -> Result<usize, ImportError> {
-    let reply = server.call(&[b"DBSIZE"])?;
-    Ok(value::integer(&reply).ok_or_else(|| server.unexpected_reply_error(&reply))? as usize)
 }

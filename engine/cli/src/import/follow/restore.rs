@@ -3,7 +3,6 @@
 
 use piccolo_resp::value;
 
-use super::applier::database_size;
 use crate::import::error::ImportError;
 use crate::import::keys::expiry;
 use crate::import::progress::Progress;
@@ -22,7 +21,7 @@ pub(in crate::import) fn restore_expiry(
     let mut target = sides.connect_target();
     for database in sides.databases().existing_targets(&Info::fetch(&mut target)?) {
         target.select(database);
-        let size @ 1.. = database_size(&mut target)? else { continue };
+        let size @ 1.. = bulk::database_size(&mut target)? else { continue };
         let mut progress = Progress::start("restoring TTLs", size as u64);
         bulk::scan(&mut target, None, |target, keys| {
             progress.advance(keys.len(), keys.len() as u64);

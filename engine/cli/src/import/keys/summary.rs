@@ -20,6 +20,8 @@ pub(crate) struct Summary {
     pub(crate) keys_with_ttl: usize,
     /// Hashes of which a field has a time to live.
     pub(crate) hashes_with_field_ttl: usize,
+    /// Strings that were written without their HTTP content types.
+    pub(crate) dropped_content_type_count: usize,
     /// The size of the keys and values written.
     pub(crate) bytes: u64,
     pub(crate) duration_seconds: u32,
@@ -92,6 +94,11 @@ impl Summary {
             .or_default() += keys;
     }
 
+    /// Why a key was skipped that counts as a loss, if there is one.
+    pub(crate) fn first_loss(&self) -> Option<&SkipReason> {
+        self.skipped_keys_by_reason.keys().find(|it| **it != SkipReason::Expired)
+    }
+
     /// The highest database whose keys were skipped.
     pub(crate) fn last_skipped_database(&self) -> Option<u64> {
         self.skipped_keys_by_reason.keys().rev().find_map(|reason| match reason {
@@ -128,6 +135,10 @@ impl fmt::Display for Summary {
         if self.hashes_with_field_ttl > 0 {
             let hashes = count_phrase(self.hashes_with_field_ttl, "hash has", "hashes have");
             writeln!(out, "{hashes} fields with a TTL")?;
+        }
+        if self.dropped_content_type_count > 0 {
+            let keys = count_phrase(self.dropped_content_type_count, "key", "keys");
+            writeln!(out, "dropped the content type of {keys}: that needs Piccolo 0.6.0 or later")?;
         }
         self.notes.iter().try_for_each(|note| writeln!(out, "note: {note}"))
     }

@@ -27,6 +27,8 @@ pub(crate) struct Address {
     /// "the source" or "the target": what messages call this server.
     source_or_target_label: &'static str,
     pub(crate) host_and_port: String,
+    /// The hosts and ports of further nodes of the same Piccolo cluster.
+    pub(crate) other_nodes: Vec<String>,
     /// The arguments of `AUTH`: none, a password, or a user and a password.
     pub(crate) credentials: Vec<Vec<u8>>,
     pub(crate) database: Option<u64>,
@@ -43,6 +45,7 @@ impl Address {
         Self {
             source_or_target_label: "the node",
             host_and_port: "in this process".to_owned(),
+            other_nodes: Vec::new(),
             credentials: Vec::new(),
             database: None,
             is_tls_scheme: None,
@@ -84,7 +87,19 @@ impl Address {
     pub(crate) fn at(&self, host_and_port: &str) -> Self {
         let has_host = !host_and_port.starts_with(':') || host_and_port.starts_with("::");
         let endpoint = if has_host { host_and_port } else { &self.host_and_port };
-        Self { host_and_port: endpoint.to_owned(), ..self.clone() }
+        Self { host_and_port: endpoint.to_owned(), other_nodes: Vec::new(), ..self.clone() }
+    }
+
+    /// One address for each node that this one lists.
+    pub(crate) fn each_node(&self) -> impl Iterator<Item = Self> {
+        [&self.host_and_port].into_iter().chain(&self.other_nodes).map(|it| self.at(it))
+    }
+
+    /// Fails for a list of nodes, since other servers may have other data.
+    pub(crate) fn check_is_one_node(&self) -> Result<(), ImportError> {
+        let why = "is a list of nodes, which only --follow from Piccolo takes, and only for \
+                   Piccolo clusters: name one server";
+        if self.other_nodes.is_empty() { Ok(()) } else { Err(self.unusable_error(why)) }
     }
 
     /// Parses a URL, whose scheme is optional; `port` is the default port.
@@ -103,11 +118,13 @@ impl Address {
         };
         // Split at the last `@`, so that a password may contain any URL delimiter.
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let (host, database) = rest.split_once('/').unwrap_or((rest, ""));
-        let candidates = [host.to_owned(), format!("{host}:{port}")];
-        let endpoint = candidates.into_iter().find(|endpoint| is_host_and_port(endpoint));
+        let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let endpoint = |host: &str| {
+            [host.to_owned(), format!("{host}:{port}")].into_iter().find(|it| is_host_and_port(it))
+        };
+        let nodes: Option<Vec<_>> = hosts.split(',').map(endpoint).collect();
         let database = (!database.is_empty()).then(|| database.parse()).transpose();
-        let (Some(host_and_port), Ok(database)) = (endpoint, database) else {
+        let (Some(mut nodes), Ok(database)) = (nodes, database) else {
             return Err(unusable_error(MALFORMED_ADDRESS_MESSAGE));
         };
         // Decoding is lenient, since passwords are also pasted unescaped: a `%` without two hex
@@ -115,7 +132,8 @@ impl Address {
         let words = login.splitn(2, ':').skip_while(|word| word.is_empty());
         Ok(Self {
             source_or_target_label,
-            host_and_port,
+            host_and_port: nodes.remove(0),
+            other_nodes: nodes,
             credentials: words.map(|word| percent_decode_str(word).collect()).collect(),
             database,
             is_tls_scheme,
@@ -148,6 +166,16 @@ mod tests {
             assert_eq!((address.host_and_port.as_str(), address.database), (endpoint, database));
             assert_eq!(address.credentials.join(&b' '), credentials.as_bytes());
         }
+    }
+
+    #[test]
+    fn the_nodes_of_a_list_share_the_login_and_the_database() {
+        let address = Address::parse_target("redis://:a,b@one,two:2/3").unwrap();
+        let nodes: Vec<_> = address.each_node().collect();
+        let endpoints: Vec<_> = nodes.iter().map(|it| it.host_and_port.as_str()).collect();
+        assert_eq!(endpoints, ["one:7379", "two:2"]);
+        assert!(nodes.iter().all(|it| it.credentials == [b"a,b"] && it.database == Some(3)));
+        assert!(address.check_is_one_node().is_err());
     }
 
     #[test]

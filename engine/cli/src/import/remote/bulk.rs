@@ -20,20 +20,29 @@ pub(crate) fn scan<E: From<ImportError>>(
     type_name: Option<&str>,
     mut visit: impl FnMut(&mut RetryingConnection, &[&[u8]]) -> Result<(), E>,
 ) -> Result<(), E> {
-    let mut cursor = "0".to_owned();
-    loop {
-        // The count is low enough that the server's other clients hardly wait.
-        let mut words = vec![&b"SCAN"[..], cursor.as_bytes(), b"COUNT", b"1000"];
-        words.extend(type_name.into_iter().flat_map(|name| [b"TYPE", name.as_bytes()]));
-        let reply = server.call(&words)?;
-        let (next, keys) =
-            parse_scan_reply(&reply).ok_or_else(|| server.unexpected_reply_error(&reply))?;
-        keys.chunks(PIPELINE_COMMANDS_MAX).try_for_each(|keys| visit(server, keys))?;
-        if next == 0 {
-            return Ok(());
-        }
-        cursor = next.to_string();
+    let mut cursor = Some(0);
+    while let Some(start) = cursor {
+        cursor = scan_page(server, start, type_name, &mut visit)?;
     }
+    Ok(())
+}
+
+/// One step of [`scan`], which starts with the cursor 0. Returns the next cursor, if there is one.
+pub(crate) fn scan_page<E: From<ImportError>>(
+    server: &mut RetryingConnection,
+    cursor: u64,
+    type_name: Option<&str>,
+    mut visit: impl FnMut(&mut RetryingConnection, &[&[u8]]) -> Result<(), E>,
+) -> Result<Option<u64>, E> {
+    let cursor = cursor.to_string();
+    // The count is low enough that the server's other clients hardly wait.
+    let mut words = vec![&b"SCAN"[..], cursor.as_bytes(), b"COUNT", b"1000"];
+    words.extend(type_name.into_iter().flat_map(|name| [b"TYPE", name.as_bytes()]));
+    let reply = server.call(&words)?;
+    let (next, keys) =
+        parse_scan_reply(&reply).ok_or_else(|| server.unexpected_reply_error(&reply))?;
+    keys.chunks(PIPELINE_COMMANDS_MAX).try_for_each(|keys| visit(server, keys))?;
+    Ok((next != 0).then_some(next))
 }
 
 /// Sends the command `name` for each key, and parses the replies.
@@ -65,6 +74,11 @@ pub(crate) fn sizes(
 ) -> Result<Vec<usize>, ImportError> {
     let size = |reply: &[u8]| Some(value::integer(reply).map_or(64 << 10, |size| size as usize));
     query(server, &[b"MEMORY", b"USAGE"], keys, size)
+}
+
+pub(crate) fn database_size(server: &mut RetryingConnection) -> Result<usize, ImportError> {
+    let reply = server.call(&[b"DBSIZE"])?;
+    Ok(value::integer(&reply).ok_or_else(|| server.unexpected_reply_error(&reply))? as usize)
 }
 
 /// Sends idempotent writes, which may execute in any order.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use piccolo_resp::client::{Cause, Handshake, ServerError};
 
 use super::address::Address;
-use super::socket::{Request, RespSocket, encode_command, status_or_error_text};
+use super::socket::{Request, RespSocket, encode_command, is_error, status_or_error_text};
 use crate::deadline::{Deadline, pause};
 use crate::import::error::ImportError;
 use crate::import::progress::print_line;
@@ -24,10 +24,16 @@ pub(crate) struct RetryingConnection {
     alternatives: VecDeque<Address>,
     /// `None` until connected, and after an I/O error, when replies may still be in flight.
     socket: Option<RespSocket>,
+    /// The database that `socket` has selected.
+    selected_database: u64,
+    /// How many sockets it has opened. The server keeps some state only for one, such as tracking.
+    pub(crate) socket_count: u64,
     /// Until the server has replied once, a failed connection is taken for a wrong address.
     has_server_ever_replied: bool,
     /// Whether a server that cannot be reached at first may still be starting.
     pub(crate) waits_for_start: bool,
+    /// Whether `READONLY` is taken for a failover, after which the address leads to a new master.
+    pub(crate) reconnects_if_read_only: bool,
     /// Allows [`RespSocket::detect_power_loss`].
     pub(crate) has_only_small_requests: bool,
     /// How long to keep retrying while no request gets through (`--wait`).
@@ -47,7 +53,7 @@ enum AttemptError {
 impl RetryingConnection {
     /// Connects lazily. Fails after `timeout` in which no command got through.
     pub(crate) fn new(address: Address, timeout: Duration) -> Self {
-        Self::to_any([address].into(), timeout)
+        Self::to_any(address.each_node().collect(), timeout)
     }
 
     /// As [`Self::new`], with failover between at least one address.
@@ -57,8 +63,11 @@ impl RetryingConnection {
             address,
             alternatives,
             socket: None,
+            selected_database: 0,
+            socket_count: 0,
             has_server_ever_replied: false,
             waits_for_start: false,
+            reconnects_if_read_only: false,
             has_only_small_requests: false,
             timeout,
         }
@@ -84,10 +93,10 @@ impl RetryingConnection {
         Ok(self.socket.expect("it has just received a reply"))
     }
 
-    /// Selects the database for the following commands, by reconnecting.
+    /// Selects the database for the following commands.
     pub(crate) fn select(&mut self, database: u64) {
         if database != self.database() {
-            (self.address.database, self.socket) = (Some(database), None);
+            self.address.database = Some(database);
         }
     }
 
@@ -169,6 +178,7 @@ impl RetryingConnection {
                     if !interrupt::is_requested() => {}
                 outcome => return outcome,
             }
+            self.alternatives[0].database = self.address.database;
             std::mem::swap(&mut self.address, &mut self.alternatives[0]);
             self.alternatives.rotate_left(1);
             self.socket = None;
@@ -185,11 +195,25 @@ impl RetryingConnection {
         each: &mut impl FnMut(usize, &[u8]),
     ) -> Result<(), AttemptError> {
         let mut socket = self.socket.take().map_or_else(|| self.connect(), Ok)?;
+        if self.selected_database != self.database() {
+            socket.send([&encode_command(&[b"SELECT", self.database().to_string().as_bytes()])])?;
+            let reply = socket.receive()?;
+            if is_error(reply) {
+                let permanent = || AttemptError::Permanent(self.unexpected_reply_error(reply));
+                return Err(transient_error(reply).unwrap_or_else(permanent));
+            }
+            self.selected_database = self.database();
+        }
         socket.send(pending.iter().map(|at| &requests[*at]))?;
         let mut outcome = Ok(());
         for _ in 0..pending.len() {
             let reply = &*socket.receive_result(&requests[pending[0]])?;
             self.has_server_ever_replied = true;
+            if self.reconnects_if_read_only
+                && ServerError::of_reply(reply) == Some(ServerError::ReadOnly)
+            {
+                return Err(AttemptError::Transient(status_or_error_text(reply)));
+            }
             if let Some(failure) = transient_error(reply) {
                 outcome = Err(failure);
                 pending.rotate_left(1);
@@ -201,9 +225,10 @@ impl RetryingConnection {
         outcome
     }
 
-    /// Opens a socket, and sends AUTH if there are credentials and SELECT if the database is not 0.
-    fn connect(&self) -> Result<RespSocket, AttemptError> {
+    /// Opens a socket, and sends AUTH if there are credentials.
+    fn connect(&mut self) -> Result<RespSocket, AttemptError> {
         let mut socket = RespSocket::connect(&self.address)?;
+        (self.selected_database, self.socket_count) = (0, self.socket_count + 1);
         if self.has_only_small_requests {
             socket.detect_power_loss()?;
         }
@@ -218,10 +243,6 @@ impl RetryingConnection {
             } else {
                 AttemptError::Permanent(self.address.unusable_error(why))
             });
-        }
-        if let Some(reply) = socket.set_up(&Handshake::default().select(self.database()))? {
-            let permanent = || AttemptError::Permanent(self.unexpected_reply_error(&reply));
-            return Err(transient_error(&reply).unwrap_or_else(permanent));
         }
         Ok(socket)
     }

@@ -35,6 +35,14 @@ impl Info {
         self.field("piccolo_version").is_some()
     }
 
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.field("piccolo_read_only") == Some("1")
+    }
+
+    pub(crate) fn is_valkey(&self) -> bool {
+        self.field("valkey_version").is_some()
+    }
+
     pub(crate) fn has_module(&self, name: &str) -> bool {
         self.0.contains(&format!("\nmodule:name={name},"))
     }
@@ -127,6 +135,10 @@ impl Info {
 
     pub(crate) fn blocked_client_count(&self) -> Option<usize> {
         self.field("blocked_clients")?.parse().ok()
+    }
+
+    pub(crate) fn may_evict(&self) -> bool {
+        self.field("maxmemory_policy") != Some("noeviction")
     }
 
     pub(crate) fn evicted_key_count(&self) -> Option<&str> {

@@ -1,4 +1,4 @@
-//! One `SCAN` pass over the keys of one server.
+//! Copies the keys of one server: all in one `SCAN` pass, or some by name.
 
 use piccolo_rdb::module::DocumentOrFilter;
 use piccolo_resp::value;
@@ -17,6 +17,7 @@ use crate::import::progress::{Progress, unix_millis};
 use crate::import::remote::bulk;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::info::Info;
+use crate::import::remote::metadata;
 use crate::import::remote::pages::{
     filter_chunk_request, parse_collection_page, parse_filter_chunk, parse_scan_reply,
 };
@@ -34,8 +35,40 @@ const DEFERRED_TTL_NOTE: &str = "some TTLs end in the years 5455 to 8941: if an 
     `import --follow` wrote them to the source, run `piccolo import --restore-ttls` there, and \
     import again";
 
+const UNREAD_CONTENT_TYPES_NOTE: &str = "any HTTP content types are not copied: that needs a \
+    source of 0.6.0 or later, and +piccolo.getmeta";
+/// The size from which a key is listed as a [`LargeKey`].
+const LARGE_KEY_BYTES_MIN: usize = 128 << 10;
+
 /// The reply to a read of a key, and the key's expiry time; `None` if the key is gone.
 type ReplyWithExpiry = Option<(Vec<u8>, Option<i64>)>;
+
+/// Which of the commands that some servers lack are used to read a source.
+#[derive(Clone, Copy)]
+pub(crate) struct OptionalReads {
+    /// `PEXPIRETIME` came with Redis 7.0.
+    has_pexpiretime: bool,
+    reads_field_expiry: bool,
+    reads_metadata: bool,
+}
+
+impl OptionalReads {
+    pub(crate) fn of(source: &mut RetryingConnection, info: &Info) -> Result<Self, ImportError> {
+        Ok(Self {
+            has_pexpiretime: !is_unavailable(&source.call(&[b"PEXPIRETIME", b"any"])?),
+            reads_field_expiry: field_expiry::is_needed(source, info)?,
+            reads_metadata: metadata::is_available(source, info)?,
+        })
+    }
+}
+
+/// A key that takes long to copy.
+pub(crate) struct LargeKey {
+    pub(crate) name: Vec<u8>,
+    pub(crate) bytes: usize,
+    /// Its type, if it is a collection that was copied to its end, and nothing in it expires.
+    pub(crate) persistent_kind: Option<Kind>,
+}
 
 /// Scans the source's selected database to its end, copying each page of keys to the target.
 pub(super) fn copy_database(
@@ -45,17 +78,12 @@ pub(super) fn copy_database(
     digest: &mut KeyspaceChecksum,
     progress: &mut Progress,
 ) -> Result<(), ImportError> {
-    let has_pexpiretime = !is_unavailable(&source.call(&[b"PEXPIRETIME", b"any"])?);
-    let reads_field_expiry = field_expiry::is_needed(source, info)?;
+    let reads = OptionalReads::of(source, info)?;
+    if info.is_piccolo() && !reads.reads_metadata {
+        target.summary().notes.insert(UNREAD_CONTENT_TYPES_NOTE.into());
+    }
     bulk::scan(source, None, |source, keys| {
-        let mut scan = SourceScan {
-            source,
-            target,
-            digest,
-            has_pexpiretime,
-            reads_field_expiry,
-            has_deferred_ttls: false,
-        };
+        let mut scan = SourceScan::new(source, reads, target, digest);
         scan.copy_page(keys)?;
         if info.is_piccolo() && scan.has_deferred_ttls {
             target.summary().notes.insert(DEFERRED_TTL_NOTE.into());
@@ -63,6 +91,18 @@ pub(super) fn copy_database(
         progress.advance(keys.len(), keys.len() as u64);
         Ok(())
     })
+}
+
+/// Copies one pipeline's worth of keys of the selected database. Missing keys count as expired.
+pub(crate) fn copy_keys(
+    source: &mut RetryingConnection,
+    reads: OptionalReads,
+    target: &mut impl KeySink,
+    keys: &[&[u8]],
+) -> Result<Vec<LargeKey>, ImportError> {
+    let mut unused_digest = KeyspaceChecksum::new(0);
+    let mut scan = SourceScan::new(source, reads, target, &mut unused_digest);
+    scan.copy_page(keys).map(|()| scan.large_keys)
 }
 
 /// The keys other than strings that are read together.
@@ -97,13 +137,21 @@ struct SourceScan<'a, S> {
     target: &'a mut S,
     /// The checksum of the keys that this pass has read, for comparison with a second pass.
     digest: &'a mut KeyspaceChecksum,
-    /// Whether the source has `PEXPIRETIME`, which came with Redis 7.0.
-    has_pexpiretime: bool,
-    reads_field_expiry: bool,
+    reads: OptionalReads,
     has_deferred_ttls: bool,
+    large_keys: Vec<LargeKey>,
 }
 
-impl<S: KeySink> SourceScan<'_, S> {
+impl<'a, S: KeySink> SourceScan<'a, S> {
+    fn new(
+        source: &'a mut RetryingConnection,
+        reads: OptionalReads,
+        target: &'a mut S,
+        digest: &'a mut KeyspaceChecksum,
+    ) -> Self {
+        Self { source, target, digest, reads, has_deferred_ttls: false, large_keys: Vec::new() }
+    }
+
     /// Copies the keys of one `SCAN` page, and counts those that are too long as skipped. Reads
     /// lengths first: a whole page of long values could exhaust the source's memory and ours.
     fn copy_page(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
@@ -113,6 +161,7 @@ impl<S: KeySink> SourceScan<'_, S> {
                 Some(length) if self.fits_target_size_limits(key, length) => {
                     strings.push(key);
                     bytes += length;
+                    self.note_size(key, length);
                 }
                 Some(_) => self.target.skip_as_too_long(),
                 None if is_wrong_type(&reply) => others.push(key),
@@ -131,7 +180,11 @@ impl<S: KeySink> SourceScan<'_, S> {
     /// that is gone or too long by now, and copies one that has changed its type as that type.
     fn copy_strings(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
         let reads = keys.iter().map(|&key| (key, encode_command(&[b"GET", key])));
-        for (key, timed) in keys.iter().zip(self.read_with_expiry(reads)?) {
+        let strings = self.read_with_expiry(reads)?;
+        let keys_with_metadata = if self.reads.reads_metadata { keys } else { &[] };
+        let mut all_metadata = metadata::read(self.source, keys_with_metadata)?.into_iter();
+        for (key, timed) in keys.iter().zip(strings) {
+            let metadata = all_metadata.next().unwrap_or_default();
             // The key may have changed in any way since its length was read.
             let Some((got, expiry)) = timed.filter(|(got, _)| got != b"$-1\r\n") else {
                 self.target.skip(SkipReason::Expired);
@@ -140,8 +193,12 @@ impl<S: KeySink> SourceScan<'_, S> {
             match value::bulk(&got) {
                 Some(value) if self.fits_target_size_limits(key, value.len()) => {
                     let identity = self.identity(key, expiry);
-                    self.digest.add((identity, value), expiry);
-                    self.target.string(key, value, expiry)?;
+                    self.digest.add((identity, value, &metadata), expiry);
+                    if metadata.is_empty() {
+                        self.target.string(key, value, expiry)?;
+                    } else {
+                        self.target.string_with_metadata(key, value, &metadata, expiry)?;
+                    }
                 }
                 Some(_) => self.target.skip_as_too_long(),
                 None if is_wrong_type(&got) => self.copy_non_strings(&[key])?,
@@ -160,7 +217,9 @@ impl<S: KeySink> SourceScan<'_, S> {
         for ((&key, reply), size) in keys.iter().zip(types).zip(sizes) {
             match (parse_collection_type(&reply), reply.as_slice()) {
                 (Some(kind), _) if self.fits_target_size_limits(key, 0) => {
-                    batch.add(key, kind, value::integer(&size).map(|size| size as usize));
+                    let size = value::integer(&size).map(|size| size as usize);
+                    batch.add(key, kind, size);
+                    self.note_size(key, size.unwrap_or(0));
                 }
                 (Some(_), _) => self.target.skip_as_too_long(),
                 // If it is a string now, it was recreated, and SCAN need not return new keys.
@@ -270,7 +329,7 @@ impl<S: KeySink> SourceScan<'_, S> {
             all.iter().map(|&(key, _, walk)| (key, walk.next_page_command(key, encode_command)));
         let firsts = self.read_with_expiry(reads)?;
         let pages = all.iter().zip(&firsts).map(|(&(key, kind, _), timed)| {
-            let page = timed.as_ref().filter(|_| self.reads_field_expiry);
+            let page = timed.as_ref().filter(|_| self.reads.reads_field_expiry);
             (key, page.map_or(Vec::new(), |(reply, _)| hash_strings(kind, reply)))
         });
         let field_times = field_expiry::read(self.source, &pages.collect::<Vec<_>>())?;
@@ -292,7 +351,7 @@ impl<S: KeySink> SourceScan<'_, S> {
         expiry: Option<i64>,
     ) -> Result<(), ImportError> {
         let identity = (self.identity(key, expiry), kind as u8);
-        let (mut content, mut position) = (0_u64, 0_usize);
+        let (mut content, mut position, mut expires) = (0_u64, 0_usize, expiry.is_some());
         let mut collection = self.target.collection(key, kind, expiry);
         while collection.is_not_skipped()
             && !is_wrong_type(&reply)
@@ -317,6 +376,7 @@ impl<S: KeySink> SourceScan<'_, S> {
                     Some(TTL_KEY_MISSING) => {}
                     Some(at) => {
                         self.has_deferred_ttls |= is_deferred(at);
+                        expires = true;
                         collection.add(element, Some(at))?;
                         // Summed like a key of its own, since it may expire between two passes.
                         self.digest
@@ -327,11 +387,15 @@ impl<S: KeySink> SourceScan<'_, S> {
             let Some(next) = walk.advance(cursor, &strings) else {
                 if collection.is_not_skipped() && content != 0 {
                     self.digest.add((identity, content), expiry);
+                    let large = self.large_keys.iter_mut().rfind(|it| it.name == key);
+                    large
+                        .into_iter()
+                        .for_each(|it| it.persistent_kind = (!expires).then_some(kind));
                 }
                 return collection.finish();
             };
             (walk, reply) = (next, next.next_page_command(key, |words| self.source.call(words))?);
-            if self.reads_field_expiry {
+            if self.reads.reads_field_expiry {
                 let page = [(key, hash_strings(kind, &reply))];
                 field_times = field_expiry::read(self.source, &page)?.pop().flatten();
             }
@@ -346,7 +410,7 @@ impl<S: KeySink> SourceScan<'_, S> {
         reads: impl Iterator<Item = (&'k [u8], Request)>,
     ) -> Result<Vec<ReplyWithExpiry>, ImportError> {
         let (time, since): (&[u8], _) =
-            if self.has_pexpiretime { (b"PEXPIRETIME", 0) } else { (b"PTTL", unix_millis()) };
+            if self.reads.has_pexpiretime { (b"PEXPIRETIME", 0) } else { (b"PTTL", unix_millis()) };
         let requests: Vec<_> =
             reads.flat_map(|(key, read)| [read, encode_command(&[time, key])]).collect();
         let mut replies = self.source.call_all(&requests)?;
@@ -363,7 +427,17 @@ impl<S: KeySink> SourceScan<'_, S> {
     /// Hashes a key's database, name and expiry. An expiry from `PTTL` differs in each pass, so
     /// then only its presence counts.
     fn identity(&self, key: &[u8], expiry: Option<i64>) -> u64 {
-        hash((self.source.database(), key, expiry.map(|at| self.has_pexpiretime.then_some(at))))
+        hash((
+            self.source.database(),
+            key,
+            expiry.map(|at| self.reads.has_pexpiretime.then_some(at)),
+        ))
+    }
+
+    fn note_size(&mut self, key: &[u8], bytes: usize) {
+        if bytes >= LARGE_KEY_BYTES_MIN {
+            self.large_keys.push(LargeKey { name: key.into(), bytes, persistent_kind: None });
+        }
     }
 
     fn fits_target_size_limits(&self, key: &[u8], value_bytes: usize) -> bool {

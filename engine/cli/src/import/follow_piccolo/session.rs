@@ -1,0 +1,298 @@
+//! The rounds of a move, until the source is read-only and the target has all its writes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use piccolo_resp::client::ServerError;
+use piccolo_resp::value;
+use piccolo_text::plural::count_phrase;
+use piccolo_wal::cluster_backup::message::READ_ONLY_QUERY;
+
+use super::audit::Audit;
+use super::changes::{Batch, Changes};
+use super::copier::Copier;
+use super::libraries::Libraries;
+use super::status::Status;
+use super::tracking::Tracking;
+use super::{Options, marks, now};
+use crate::deadline::{Deadline, pause};
+use crate::import::error::{FollowError, ImportError};
+use crate::import::follow::UNANSWERED_WRITE_TIME_MAX;
+use crate::import::progress::{Progress, print_line};
+use crate::import::remote::info::Info;
+use crate::import::remote::metadata;
+use crate::import::sides::{Databases, Sides};
+use crate::import::target_cluster::lock::TargetLock;
+use crate::import::verify::have_metadata;
+
+/// Each round makes a cut, which delays the source's transactions across slots.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Between two rounds. This bounds the number of keys that wait for a second comparison.
+const SCAN_TIME_MAX: Duration = Duration::from_secs(2);
+/// While the setting is off, the query is answered at once.
+const SLOW_QUERY_TIME: Duration = Duration::from_millis(900);
+const READ_ONLY_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) struct Session<'a> {
+    sides: &'a Sides,
+    options: Options,
+    source_database_count: u64,
+    lock: TargetLock,
+    pub(super) copier: Copier,
+    audit: Audit,
+    libraries: Libraries,
+    status: Status,
+    /// `None` if the target refuses it.
+    tracking: Option<Tracking>,
+    /// The target's `INFO`, and the number of the socket that writes, when tracking began.
+    baseline: (Info, u64),
+    /// The source's number for the time in which it is read-only.
+    read_only_period: Option<i64>,
+    /// The setting is on, but the source cannot confirm it for all slots.
+    is_read_only_pending: bool,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(
+        sides: &'a Sides,
+        options: Options,
+        lock: TargetLock,
+        mut copier: Copier,
+    ) -> Result<Self, ImportError> {
+        let target = &mut copier.target.connection;
+        let audit = Audit::new(have_metadata(&mut copier.source, target)?);
+        let baseline = (Info::fetch(target)?, target.socket_count);
+        let source_database_count = Info::fetch(&mut copier.source)?.database_count() as u64;
+        let (libraries, status) = (Libraries::default(), Status::new());
+        let mut session = Self {
+            sides,
+            options,
+            source_database_count,
+            lock,
+            copier,
+            audit,
+            libraries,
+            status,
+            tracking: None,
+            baseline,
+            read_only_period: None,
+            is_read_only_pending: false,
+        };
+        session.start_tracking()?;
+        // Again, since only later keys of other clients are reported.
+        sides.check_target_is_empty(&mut session.copier.target.connection, &session.baseline.0)?;
+        Ok(session)
+    }
+
+    /// Returns the number of keys of the source at the cut-over.
+    pub(super) fn run(&mut self) -> Result<u64, FollowError> {
+        let changes = Changes::start(self.sides);
+        loop {
+            let (start, period) = (now(), self.query_read_only()?);
+            let begins_cut_over = self.set_read_only_period(period);
+            let batch = changes.next_batch(|| self.status.check_signals())?;
+            let key_count = batch.cut.key_count;
+            self.copy_batch(batch)?;
+            let copy_time = now() - start;
+            if begins_cut_over && self.tracking.is_none() {
+                self.start_repair(Duration::ZERO)?;
+            }
+            self.audit.check_suspects(&mut self.copier)?;
+            self.scan(Deadline::after(copy_time.clamp(ROUND_INTERVAL, SCAN_TIME_MAX)))?;
+            self.check_target()?;
+            // The cut came after all writes, and nothing is left to copy or to compare.
+            let is_complete = self.audit.is_complete() && self.libraries.copied.is_some();
+            if period.is_some() && is_complete && self.query_read_only()? == period {
+                self.status.remove();
+                return Ok(key_count);
+            }
+            self.status.show(
+                &self.audit,
+                &self.copier.large_keys,
+                copy_time,
+                self.tracking.is_some(),
+            );
+            self.await_round(Deadline::after(ROUND_INTERVAL.saturating_sub(now() - start)))?;
+        }
+    }
+
+    /// `Some` once no leader of the source can execute a write.
+    fn query_read_only(&mut self) -> Result<Option<i64>, ImportError> {
+        let (source, patience) = (&mut self.copier.source, Deadline::after(SLOW_QUERY_TIME));
+        let reply = source.call(&[b"PICCOLO.BACKUP", READ_ONLY_QUERY[0], READ_ONLY_QUERY[1]])?;
+        match (value::integer(&reply), ServerError::of_reply(&reply)) {
+            (Some(period @ 1..), _) => Ok(Some(period)),
+            (Some(_), _) => {
+                let is_pending =
+                    patience.remaining().is_none() && Info::fetch(source)?.is_read_only();
+                if !std::mem::replace(&mut self.is_read_only_pending, is_pending) && is_pending {
+                    print_line(
+                        "waiting until all of the source is read-only: if that lasts, look for \
+                         failed nodes or disks in `piccolo status`",
+                    );
+                }
+                Ok(None)
+            }
+            // A node of an earlier release has joined.
+            (_, Some(ServerError::Generic(_))) => Ok(None),
+            _ => Err(source.unexpected_reply_error(&reply)),
+        }
+    }
+
+    /// Returns whether a cut-over has begun.
+    fn set_read_only_period(&mut self, period: Option<i64>) -> bool {
+        if std::mem::replace(&mut self.read_only_period, period) == period {
+            return false;
+        }
+        print_line(match period {
+            Some(_) => "the source is read-only: copying the last changes",
+            None => "the source accepts writes again: the cut-over is canceled",
+        });
+        // Tracking does not cover libraries.
+        self.libraries.copied = None;
+        period.is_some()
+    }
+
+    fn await_round(&mut self, due: Deadline) -> Result<(), FollowError> {
+        while due.remaining().is_some() && self.read_only_period.is_none() {
+            self.status.check_signals()?;
+            if self.query_read_only()?.is_some() {
+                return Ok(());
+            }
+            pause(READ_ONLY_POLL_INTERVAL);
+        }
+        if self.read_only_period.is_some() {
+            pause(READ_ONLY_POLL_INTERVAL);
+        }
+        self.status.check_signals()
+    }
+
+    fn copy_batch(&mut self, mut batch: Batch) -> Result<(), FollowError> {
+        let Self { sides, copier, audit, status, .. } = self;
+        self.libraries.update(batch.cut.libraries, &mut copier.target)?;
+        let unmarked = batch.databases_with_unmarked_deletions;
+        copier.large_keys.forget(unmarked);
+        audit
+            .start_deletions(copier.databases.iter().copied().filter(|it| unmarked >> it & 1 == 1));
+
+        let mut progress = Progress::start("copying", batch.mark_count);
+        let mut on_progress = |keys| {
+            progress.advance(keys, keys as u64);
+            status.check_signals()
+        };
+        for _ in 0..batch.mark_count {
+            let (key, part) = marks::read(&mut batch.marks).map_err(FollowError::TemporaryFile)?;
+            if sides.databases().target_of(key.0).is_some() {
+                audit.on_mark(&key, copier);
+                copier.mark(key, part);
+            }
+            if copier.is_full() {
+                copier.copy(&mut on_progress)?;
+            }
+        }
+        for key in copier.large_keys.due(self.read_only_period.is_some()) {
+            copier.mark_for_copy(key);
+        }
+        copier.copy(&mut on_progress)?;
+        copier.check_all_fit()?;
+        if std::mem::take(&mut copier.is_first_copy) && self.options.verifies {
+            audit.start_comparison(&copier.databases);
+        }
+        Ok(())
+    }
+
+    fn scan(&mut self, end: Deadline) -> Result<(), FollowError> {
+        loop {
+            let has_scanned = self.audit.scan_page(&mut self.copier)?;
+            self.copier.copy(&mut |_| self.status.check_signals())?;
+            self.status.check_signals()?;
+            if !has_scanned || end.remaining().is_none() {
+                break;
+            }
+        }
+        if let Some(count) = self.audit.finish_repair() {
+            print_line(&format!(
+                "compared all keys, and copied {} again",
+                count_phrase(count, "key", "keys")
+            ));
+        }
+        self.copier.check_all_fit()
+    }
+
+    /// Looks for changes that the target has had since the last call, other than the import's.
+    fn check_target(&mut self) -> Result<(), FollowError> {
+        self.lock.renew(&mut self.copier.target.connection)?;
+        let names = self.tracking.as_mut().map_or(Some(BTreeSet::new()), Tracking::take);
+        let info = Info::fetch(&mut self.copier.target.connection)?;
+        let (baseline, socket) = &self.baseline;
+        let is_same_process = info.run_id() == baseline.run_id();
+        if is_same_process && info.evicted_key_count() != baseline.evicted_key_count() {
+            return Err(FollowError::Evicted);
+        }
+        let socket = *socket;
+        if let Some(names) = &names {
+            for database in self.databases(&info) {
+                let keys: Vec<_> = names.iter().map(|name| (database, name.clone())).collect();
+                self.audit.check_reported(&mut self.copier, &keys)?;
+            }
+        }
+        let has_reconnected = self.copier.target.connection.socket_count != socket;
+        if names.is_none() || has_reconnected {
+            print_line(if has_reconnected {
+                "the connection to the target was lost: comparing all keys"
+            } else {
+                "the target may have changed any key: comparing all keys"
+            });
+            // A write of the lost connection may still be on its way.
+            let may_be_late = has_reconnected && (is_same_process || info.is_piccolo());
+            let target = &mut self.copier.target.connection;
+            self.baseline = (Info::fetch(target)?, target.socket_count);
+            self.start_tracking()?;
+            self.libraries.copied = None;
+            self.start_repair(if may_be_late {
+                UNANSWERED_WRITE_TIME_MAX
+            } else {
+                Duration::ZERO
+            })?;
+        }
+        Ok(())
+    }
+
+    fn start_tracking(&mut self) -> Result<(), ImportError> {
+        let (target, info) = (&mut self.copier.target.connection, &self.baseline.0);
+        let tracking = Tracking::start(target, info, self.sides.timeout);
+        // A node's INFO counts only its own evictions. Before 0.6.0, NOLOOP hides those of a write.
+        if info.is_piccolo()
+            && info.may_evict()
+            && (tracking.is_err() || !metadata::is_available(target, info)?)
+        {
+            let why = "could evict keys unnoticed: set its maxmemory-policy to noeviction, or use \
+                       0.6.0 or later there, with CLIENT TRACKING and without a load balancer";
+            return Err(target.address.unusable_error(why));
+        }
+        if let Err(error) = &tracking {
+            print_line(&format!(
+                "warning: without CLIENT TRACKING, the cut-over compares all keys, and takes \
+                 longer: {error}"
+            ));
+        }
+        self.tracking = tracking.ok();
+        Ok(())
+    }
+
+    fn start_repair(&mut self, delay: Duration) -> Result<(), ImportError> {
+        let info = Info::fetch(&mut self.copier.target.connection)?;
+        self.audit.start_repair(&self.databases(&info), Deadline::after(delay));
+        Ok(())
+    }
+
+    /// The source's numbers of the databases that may have keys at the target.
+    fn databases(&self, target: &Info) -> BTreeSet<u64> {
+        let listed = target.key_counts_by_database().filter(|it| it.1 > 0);
+        let selected = listed.filter_map(|(number, _)| match self.sides.databases() {
+            Databases::All => (number < self.source_database_count).then_some(number),
+            Databases::One { source, target } => (number == target).then_some(source),
+        });
+        selected.chain(self.copier.databases.iter().copied()).collect()
+    }
+}
