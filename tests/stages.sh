@@ -5,8 +5,8 @@
 # Cargo commands name no package where they can: another selection of packages enables other
 # features of the dependencies, and so rebuilds them.
 
-# CI runs one of this many parts. Keep each below 8 CPU minutes on a 2.0 GHz Xeon.
-readonly PARTS=12
+# CI runs one of this many parts. Keep each below 12 CPU minutes on a 2.0 GHz Xeon.
+readonly PARTS=13
 
 # Each release that a cluster can be upgraded from, and its commit.
 readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c 0.3.0:5a6d4eb1 0.4.0:4542c11f 0.5.0:c5476e6f)
@@ -258,6 +258,13 @@ stage_follow() {
   pytest tests/system/follow
 }
 
+stage move-out 12 nodes "tests/system/move_out: import --follow from Piccolo, under faults"
+stage_move_out() {
+  need "$PICCOLO_VALKEY"
+  if [ "$full" = yes ]; then export PICCOLO_MOVE_RUNS=100; fi
+  pytest -s tests/system/move_out
+}
+
 stage backup-storage 8 nodes "tests/system/backup_storage: backups in S3, directories and pipes"
 stage_backup_storage() {
   need curl openssl "$PICCOLO_WEED"
@@ -327,6 +334,7 @@ stage_upgrade() {
       python3 -m tests.system.load.downgrade "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION"
     [[ $PICCOLO_RELEASED_VERSION = 0.[1234].0 ]] ||
       pytest_with_mounts tests/system/module_types/test_upgrade.py
+    pytest tests/system/move_out -k released
     # The last release that derives no memory limit from its cgroup.
     [ "$PICCOLO_RELEASED_VERSION" != 0.3.0 ] ||
       python3 -m tests.system.load.memory_limit --released "$PICCOLO_RELEASED" \
@@ -661,6 +669,13 @@ stage_deployed() {
   python3 -m tests.bench.deployed --valkey "$PICCOLO_VALKEY"
   python3 -m tests.bench.deployed round-trips --nodes 4 --clients spread --rows job job-multi
   python3 -m tests.bench.deployed round-trips --nodes 6 --clients spread --rows job job-multi
+}
+
+stage move-pause full alone "the pause of writes and the memory of a move to Valkey"
+stage_move_pause() {
+  python3 -m tests.bench.move_out pause --nodes 3
+  python3 -m tests.bench.move_out pause --keys 3000000 --members 1000000
+  python3 -m tests.bench.move_out memory --keys 10000000
 }
 
 stage idle-nodes full alone "CPU of 100 idle nodes, at most twice that of Valkey Cluster"
