@@ -49,7 +49,9 @@ fn the_mode_comes_into_force_without_a_dead_node_which_then_obeys_it() {
     }
     let node = &cluster.nodes[2];
     assert!(run(&mut admin(node, &["status"])).1.contains("the cluster is read-only"));
-    assert!(run(&mut admin(node, &["status", "--json"])).1.contains("\"is_read_only\": true"));
+    assert!(
+        run(&mut admin(node, &["status", "--output=json"])).1.contains("\"is_read_only\": true")
+    );
     assert_eq!(node.admin.metric("piccolo_cluster_read_only"), Ok(1));
     run_ok(&mut admin(node, &["config", "unset", "read-only"]));
     assert_eq!(cluster.nodes[0].connect().call_retrying(&["SET", "a", "late"]), Reply::ok());

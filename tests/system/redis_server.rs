@@ -61,7 +61,7 @@ fn setting(client: &mut Client, name: &str) -> String {
 
 #[test]
 fn of_the_stored_settings_only_read_only_survives_a_restart() {
-    let server = Server::new("redis-server-read-only");
+    let server = Server::new("redis-server-stored");
     server.with("first", "", |client| {
         let change = ["CONFIG", "SET", "read-only", "yes", "local-reads", "yes"];
         assert_eq!(client.call(&change), Reply::ok());
