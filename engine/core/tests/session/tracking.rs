@@ -161,3 +161,14 @@ fn a_flush_invalidates_a_key_that_did_not_exist() {
         assert_eq!(node.call(client, ""), ">2 $10 invalidate _", "{flush}");
     }
 }
+
+#[test]
+fn noloop_reports_the_keys_that_are_evicted_for_the_clients_own_writes() {
+    let (mut node, client) = tracking("BCAST NOLOOP");
+    node.call(node.client, "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lru");
+    let writes: Vec<_> = (0..100).map(|it| format!("SETRANGE key:{it} 50000 x")).collect();
+    let replies = node.call(client, &writes.join("\n")) + " " + &node.call(client, "");
+    let kept: usize = node.call(node.client, "DBSIZE")[1..].parse().unwrap();
+    assert!(kept < 50, "{kept}");
+    assert_eq!(replies.matches("key:").count(), 100 - kept);
+}

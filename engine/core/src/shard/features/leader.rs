@@ -91,6 +91,12 @@ impl Observer for Observers {
         publish_events(replicas, env, slot, at);
     }
 
+    fn without_writer(replicas: &mut Replicas, change: impl FnOnce(&mut Replicas)) {
+        let writer = replicas.observers.standing.as_mut().and_then(|it| it.writer.take());
+        change(replicas);
+        replicas.observers.standing.iter_mut().for_each(|it| it.writer = writer);
+    }
+
     fn on_leadership_change(&mut self, slot: Slot) {
         if let Some(standing) = &mut self.standing {
             standing.drop_slot(slot);

@@ -136,9 +136,12 @@ impl<O: Observer> Replicas<O> {
             {
                 let mut evicted = 0;
                 let policy = env.context.memory.policy;
-                self.mutate_and_replicate(env, slot_index, |keyspace| {
-                    keyspace.select(database);
-                    evicted = keyspace.evict(policy, found);
+                // NOLOOP must not hide a victim from the client whose write needs the room.
+                O::without_writer(self, |replicas| {
+                    replicas.mutate_and_replicate(env, slot_index, |keyspace| {
+                        keyspace.select(database);
+                        evicted = keyspace.evict(policy, found);
+                    });
                 });
                 env.context.counters.evicted_keys += evicted as u64;
             }

@@ -40,6 +40,9 @@ pub(crate) trait Observer: Default {
         awaited: Option<Version>,
     );
 
+    /// Runs `change`, which a request may have caused, as a change that no request has made.
+    fn without_writer(replicas: &mut Replicas<Self>, change: impl FnOnce(&mut Replicas<Self>));
+
     /// This node has gained or lost the leadership of a slot.
     fn on_leadership_change(&mut self, slot: Slot);
 
