@@ -146,7 +146,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         }
         "/v1/cluster/events" => json(ok, &view.events()),
         "/v1/cluster/health" => {
-            let growth = Forecast::of(status, &diagnostics).growth();
+            let growth = Forecast::of(status, &diagnostics).growth_if_slots_are_large();
             let mut reply = diagnostics.into_cluster_reply(status);
             reply.growth = growth;
             json(ok, &reply.verdict(&status.members))

@@ -42,6 +42,12 @@ struct Load {
 }
 
 impl Forecast<'_> {
+    /// Enough for a verdict, which only asks whether nodes would help. Health checks are frequent,
+    /// and each simulated join places all slots.
+    pub(in crate::admin) fn growth_if_slots_are_large(&self) -> Option<Growth> {
+        self.layout()?.describe_large_slots().and_then(|_| self.growth())
+    }
+
     /// `None` without a cluster, and while a member is absent or leaving.
     pub(in crate::admin) fn growth(&self) -> Option<Growth> {
         self.status.cluster.as_ref()?;
