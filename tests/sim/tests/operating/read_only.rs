@@ -139,7 +139,9 @@ fn no_write_follows_a_positive_reply_under_random_faults() {
             assert!([&number, &Value::Integer(0)].contains(&&call(world, victim, QUERY)));
             numbers.push(number);
 
-            clients.into_iter().for_each(|client| drop(world.close_pipeline(client)));
+            for client in clients {
+                drop(world.close_pipeline(client));
+            }
             set(world, victim, "no");
             assert_eq!(call(world, host, QUERY), Value::Integer(0));
             for key in 0..KEYS {

@@ -35,6 +35,8 @@ struct Refusal {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum FailureKind {
     Unserved,
+    /// Another leader may not have heard of the setting yet, and would still execute a removal.
+    ReadOnly,
     /// The memory or the disk takes no more data.
     NoSpace,
     /// The same for an addition. Messages wait for it, but other additions do not.
@@ -48,15 +50,21 @@ impl FailureKind {
             return Some((Self::Unserved, ClusterError::EarlierCommandFailed.reply().into()));
         }
         let is_awaited = OrderClass::Addition.waits_for().contains(&class);
-        let kind = if is_awaited { Self::NoSpace } else { Self::NoSpaceForAddition };
-        matches!(cause, Cause::Refused(Reason::Memory | Reason::Disk | Reason::ReadOnly))
-            .then(|| (kind, execabort_reason(error).unwrap_or_else(|| error.to_vec()).into()))
+        let kind = match cause {
+            Cause::Refused(Reason::ReadOnly) => Self::ReadOnly,
+            Cause::Refused(Reason::Memory | Reason::Disk) if is_awaited => Self::NoSpace,
+            Cause::Refused(Reason::Memory | Reason::Disk) => Self::NoSpaceForAddition,
+            _ => return None,
+        };
+        Some((kind, execabort_reason(error).unwrap_or_else(|| error.to_vec()).into()))
     }
 
     /// A deletion still releases its lock, and a removal or a script may still free space.
     fn refused_classes(self) -> &'static [OrderClass] {
         match self {
-            Self::Unserved => &[OrderClass::Addition, OrderClass::Removal, OrderClass::Barrier],
+            Self::Unserved | Self::ReadOnly => {
+                &[OrderClass::Addition, OrderClass::Removal, OrderClass::Barrier]
+            }
             Self::NoSpace => &[OrderClass::Addition],
             Self::NoSpaceForAddition => &[],
         }
@@ -122,6 +130,7 @@ impl Session {
             call.following_input.len() as u64 >= self.received_bytes - refusal.received_bytes
                 && match kind {
                     FailureKind::Unserved => true,
+                    FailureKind::ReadOnly => is_spread && has_peers,
                     FailureKind::NoSpace => is_spread && (has_peers || !may_free_space),
                     FailureKind::NoSpaceForAddition => {
                         is_spread && (has_peers && !refusal.has_refused || !may_free_space)

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_ring::group::Group;
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_store::slot_set::SlotSet;
@@ -13,7 +12,6 @@ use piccolo_wal::SyncPolicy;
 
 use super::leader::Replicas;
 use super::transactions::leader::stored::in_system_database;
-use crate::shard::context::Context;
 use crate::shard::context::settings::storable::READ_ONLY;
 use crate::shard::env::ShardEnv;
 use crate::shard::protocol::failure::ReplyResult;
@@ -28,14 +26,9 @@ use crate::users::{Assignment, ReadOnlySetting};
 const MARKERS_PER_STEP_MAX: usize = 2048;
 /// After this time, a query starts no further round.
 const QUERY_TIME_MAX: Duration = Duration::from_secs(1);
-/// How long a round waits for a shard. Other nodes take over the slots of one that stays silent.
+/// How long a round waits for a shard. A node that stays silent soon counts as unreachable.
 const ROUND_TIME_MAX: Duration = Duration::from_millis(400);
 const ROUND_INTERVAL: Duration = Duration::from_millis(2);
-
-/// Whether every member that runs, or may return, obeys the setting.
-pub(crate) fn is_supported(context: &Context) -> bool {
-    context.members.supports(RELEASE_0_6) && !context.conditions.disks.has_member_before_0_6
-}
 
 /// Replies with the timestamp of the setting if that is in force, and else with 0.
 pub(crate) async fn query() -> ReplyResult {
@@ -66,8 +59,8 @@ async fn run_round(setting: ReadOnlySetting, marks: bool) -> Option<SlotSet> {
             (Ok(ShardMessage::MarkedSlots(Some(marked))), Some(unmarked)) => {
                 unmarked.remove_all(&SlotSet::from_bitmap(&marked));
             }
-            (Ok(_), _) => unmarked = None,
-            (Err(_), _) => {}
+            // A shard that is only slow may still have a popped element to put back.
+            _ => unmarked = None,
         },
     )
     .await;

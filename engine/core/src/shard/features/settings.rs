@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use super::read_only;
 use super::registers::Register;
 use crate::shard::clients::Clients;
 use crate::shard::context::settings::text::parse_setting;
@@ -120,7 +119,7 @@ pub(crate) fn publish(ShardEnv { context, .. }: &ShardEnv) {
     if context.index == 0 {
         let shared = &context.users.shared.settings;
         shared.publish_of_shards(storable::of_shard(context), compared::encode(context));
-        shared.forbid_read_only(!read_only::is_supported(context));
+        shared.forbid_read_only(!context.all_members_have_0_6());
     }
 }
 

@@ -400,8 +400,9 @@ fn is_affected_by_handovers(env: &ShardEnv, slot: Slot) -> bool {
 
 /// Whether a node is reachable, and its release supports all that the slot holds.
 fn can_receive(slots: &Replicas, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
+    let obeys_read_only = !env.context.read_only.is_on || !env.peers.lacks(node, RELEASE_0_6);
     slots.presence_for_migration(env, slot, node) != Presence::Away
         && !slots.has_data_unsupported_by(env, slot, node)
         && !has_transactions_unsupported_by(slots, env, slot, node)
-        && !(env.context.read_only.is_on && env.peers.lacks(node, RELEASE_0_6))
+        && obeys_read_only
 }

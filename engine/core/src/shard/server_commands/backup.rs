@@ -58,7 +58,7 @@ impl ServerCommandCall<'_> {
             return true;
         }
         if !restores && [args.get(1), args.get(2)] == READ_ONLY_QUERY {
-            if !read_only::is_supported(&self.env.context) {
+            if !self.env.context.all_members_have_0_6() {
                 return self.refuse(MEMBER_TOO_OLD_ERROR);
             }
             return self.begin_task(|| Task::new(OnDisconnect::Continue, read_only::query()));

@@ -361,3 +361,28 @@ fn a_pop_whose_answer_was_lost_still_reaches_its_client() {
     cluster.break_link(C, A);
     assert_eq!(read(cluster, client), "*2 $1 k $3 job");
 }
+
+#[test]
+fn a_client_that_does_not_read_its_popped_element_is_disconnected() {
+    let node = &mut Node::new();
+    node.run(&["RPUSH k job"]);
+    let worker = connect(&mut node.shards[0]);
+    node.send(worker, "BLPOP k 0");
+    node.set("yes");
+    (0..25).for_each(|_| node.wait(100));
+    assert_ne!(node.call(QUERY), ":0");
+    assert_eq!(node.call("LLEN k"), ":1");
+}
+
+#[test]
+fn a_refused_addition_cancels_the_removal_that_follows_it_in_a_pipeline() {
+    let cluster = &mut transactions::cluster();
+    let client = cluster.client(B);
+    assert_eq!(call(cluster, client, "RPUSH b job"), ":1");
+    // The leader of `b` has not heard of the setting.
+    adopt(cluster, A, ON);
+    submit(cluster, client, "LPUSH k job");
+    let replies = call(cluster, client, "LREM b 1 job");
+    assert_eq!(replies.matches("-READONLY").count(), 2, "{replies}");
+    assert_eq!(call(cluster, client, "LLEN b"), ":1");
+}

@@ -27,6 +27,8 @@ use crate::shard::transport::ConnectionId;
 
 /// How long a client of a stopping node may take to read its popped elements.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+/// The same after the setting `read-only` was turned on.
+const READ_ONLY_GRACE_MILLIS: u64 = 2000;
 
 /// How long a return is repeated if its receipt may expire. A later repeat could put the elements
 /// back twice.
@@ -39,10 +41,15 @@ const MERGED_BYTES_MAX: usize = 4 << 20;
 /// Where popped elements go back: a database, a key, and a [`Popped::place`].
 type Destination = (Database, Vec<u8>, &'static [u8]);
 
-/// The clients of a stopping node that must be disconnected now, so that the elements in their
-/// outboxes are put back before the exit.
+/// The clients that must be disconnected now, so that the elements in their outboxes are put back
+/// before the node exits, or before the data of a read-only cluster is final.
 pub(crate) fn overdue_readers(connections: &Connections, context: &Context) -> Vec<ConnectionId> {
-    if context.pops_paused_at.is_none_or(|at| context.now.moment.since(at) < SHUTDOWN_GRACE) {
+    let (now, read_only) = (context.now, context.read_only);
+    let is_stopping =
+        context.pops_paused_at.is_some_and(|at| now.moment.since(at) >= SHUTDOWN_GRACE);
+    let is_read_only =
+        read_only.is_on && now.wall.0 >= read_only.changed_at_millis + READ_ONLY_GRACE_MILLIS;
+    if !is_stopping && !is_read_only {
         return Vec::new();
     }
     connections.iter().filter(|it| it.session.unsent_pops.is_some()).map(|it| it.id).collect()

@@ -125,9 +125,9 @@ pub(super) fn record(context: &Context, name: &[u8], value: &[u8]) -> Option<Str
 pub(super) fn running_config(context: &Context) -> Option<RunningConfig> {
     let redis = context.settings.redis.as_ref().filter(|it| it.config_file.is_some())?;
     let (mut changed, users) = (all(context, ListenerKind::Client), &context.users);
-    // `piccolo config set` stores a setting without CONFIG SET.
     // It is no directive, and the data directory keeps it.
     changed.remove(READ_ONLY);
+    // `piccolo config set` stores a setting without CONFIG SET.
     changed.retain(|name, _| {
         users.shared.settings.stored(name).is_some() || redis.changed_names().contains(name)
     });

@@ -62,7 +62,8 @@ impl Merges {
         requester: Requester,
     ) {
         let slot = leader.slot;
-        if let Some(error) = super::restore_refusal(leader) {
+        let is_abort = matches!(request.step, MergeStep::Abort);
+        if let Some(error) = super::restore_refusal(leader).filter(|_| !is_abort) {
             return leader.env.reply(requester, format!("-{error}\r\n").as_bytes());
         }
         let leadership = leader.replicas.group(slot).map(|it| (it.era(), it.term()));

@@ -17,7 +17,6 @@ use super::locks::{LockHolder, Locks};
 use super::parallel_commit::Vote;
 use super::stored::in_system_database;
 use super::votes::Durability;
-use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
@@ -58,11 +57,6 @@ impl HiddenKey {
     }
 }
 
-/// Whether every node that may come to lead a slot knows hidden keys.
-pub(crate) fn are_supported(context: &Context) -> bool {
-    context.members.supports(RELEASE_0_6) && !context.conditions.disks.has_member_before_0_6
-}
-
 impl Participant<'_> {
     /// Executes `WritePage`. Fails with the error for the client.
     pub(super) fn write_page(
@@ -74,7 +68,8 @@ impl Participant<'_> {
         if let Some(error) = fault.or_else(|| self.replicas.read_only_error(&self.env.context)) {
             return Err(error);
         }
-        let (now, is_supported) = (self.env.context.now.moment, are_supported(&self.env.context));
+        let (now, is_supported) =
+            (self.env.context.now.moment, self.env.context.all_members_have_0_6());
         let is_next = |it: &&mut LockHolder| {
             it.steps.len() == page.step_count as usize && it.decision_slot.is_none()
         };

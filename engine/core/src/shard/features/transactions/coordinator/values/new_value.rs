@@ -6,7 +6,6 @@ use piccolo_store::records::Record;
 use super::Values;
 use super::part::encode;
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
-use crate::shard::features::transactions::leader::hidden_keys;
 use crate::shard::runtime::task_runner::with_shard;
 
 /// A value whose pages are being written.
@@ -19,7 +18,7 @@ pub(super) struct NewValue<'k> {
 }
 
 pub(super) fn can_use_hidden_keys() -> bool {
-    with_shard(|it| hidden_keys::are_supported(&it.env.context))
+    with_shard(|it| it.env.context.all_members_have_0_6())
 }
 
 impl<'k> NewValue<'k> {
