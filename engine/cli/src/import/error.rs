@@ -98,8 +98,8 @@ pub enum FollowError {
     CannotHold(String),
     /// This key differs, although the source has not changed it since it was copied.
     #[error(
-        "{0}, although the source has not changed it: the target has evicted it, or other clients \
-         write to the target"
+        "{0}, although the source has not changed it: no other client may write to the target \
+         before the cut-over, and no key may be evicted there"
     )]
     Altered(String),
     /// The source has this, which the target cannot hold.

@@ -52,8 +52,8 @@ pub(super) fn applies(sides: &Sides) -> Result<bool, FollowError> {
 pub(super) fn run(sides: &Sides, options: Options, out: &mut dyn Write) -> Result<(), FollowError> {
     let mut session = open(sides, options).map_err(|it| stopped(it, NOTHING_WRITTEN))?;
     let key_count = session.run().map_err(|cause| {
-        let state = "the target has an incomplete copy: keep using the source (with `read-only no`), \
-                     and flush the target before you follow again";
+        let state = "the target has an incomplete copy: keep using the source, with `read-only \
+                     no`, and flush the target before you follow again";
         stopped(cause, if session.copier.databases.is_empty() { NOTHING_WRITTEN } else { state })
     })?;
     let scope = match sides.databases() {
@@ -64,8 +64,12 @@ pub(super) fn run(sides: &Sides, options: Options, out: &mut dyn Write) -> Resul
     if session.copier.has_dropped_content_types {
         writeln!(out, "dropped the content types of strings").unwrap_or_default();
     }
-    writeln!(out, "cut-over complete: {} has every acknowledged write ({scope}), so point the clients at it; the source stays read-only", sides.target)
-        .unwrap_or_default();
+    let line = format!(
+        "cut-over complete: {} has every acknowledged write ({scope}), so point the clients at \
+         it; the source stays read-only",
+        sides.target
+    );
+    writeln!(out, "{line}").unwrap_or_default();
     Ok(())
 }
 

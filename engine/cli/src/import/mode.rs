@@ -17,7 +17,7 @@ use super::{
 #[derive(Args, Debug, Clone, Default)]
 pub struct ImportModeFlags {
     /// Copy the source's writes too, until the cut-over: Ctrl-C starts it for Redis, and
-    /// `piccolo config set read-only yes` for Piccolo
+    /// `CONFIG SET read-only yes` for Piccolo
     #[arg(long)]
     follow: bool,
     /// Compare the source with the target instead of copying, as the cut-over of --follow does

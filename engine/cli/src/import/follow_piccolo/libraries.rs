@@ -51,7 +51,9 @@ impl Libraries {
         self.names
             .extend(imported_libraries.iter().filter_map(|it| value::bulk(it)).map(Vec::from));
         if *skipped_library_count > 0 {
-            notes.iter().for_each(|note| print_line(note));
+            for note in notes {
+                print_line(note);
+            }
             let what =
                 count_phrase(*skipped_library_count, "function library", "function libraries");
             return Err(FollowError::CannotHold(what));

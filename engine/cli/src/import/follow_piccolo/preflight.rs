@@ -98,7 +98,7 @@ fn check_is_one_cluster(address: &Address, info: &Info, sides: &Sides) -> Result
     if !info.is_piccolo() || address.other_nodes.is_empty() {
         return address.check_is_one_node();
     }
-    for node in address.each_node() {
+    for node in address.clone().into_nodes() {
         let mut node = RetryingConnection::new(node, sides.timeout);
         let found = Info::fetch(&mut node)?;
         if !found.is_same_server_or_cluster(info) || found.is_cluster() {
@@ -170,7 +170,7 @@ fn check_clocks(
     source: &mut RetryingConnection,
     target: &mut RetryingConnection,
 ) -> Result<(), ImportError> {
-    // How far a clock is ahead of this machine's: the greatest lower bound, and the least upper one.
+    // How far a clock is ahead of this machine's: the greatest lower and the least upper bound.
     let (mut latest, mut earliest) = (0, 0);
     for server in [source, target] {
         let (before, time, after) =

@@ -13,7 +13,7 @@ use crate::import::progress::{StatusLine, print_line};
 use crate::import::signals::Signals;
 use crate::output;
 
-const CUT_OVER_ADVICE: &str = "to cut over, run `piccolo config set read-only yes` for the source";
+const CUT_OVER_ADVICE: &str = "to cut over, send `CONFIG SET read-only yes` to the source";
 const NAMED_KEYS_MAX: usize = 3;
 /// About how long it takes until all nodes are read-only, and the import knows it.
 const READ_ONLY_TIME: Duration = Duration::from_millis(300);
@@ -28,7 +28,7 @@ pub(super) struct Status {
 impl Status {
     pub(super) fn new() -> Self {
         let signals = Signals::register();
-        // With a Redis source, Ctrl-C starts the cut-over. Out of that habit, it must not end a move.
+        // Ctrl-C starts the cut-over of a Redis source, so one out of habit must not end a move.
         signals.allow_cut_over();
         let line = StatusLine::new("following:");
         Self { signals, has_answered_interrupt: Cell::new(false), line, is_in_sync: false }

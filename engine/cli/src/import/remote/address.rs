@@ -91,8 +91,9 @@ impl Address {
     }
 
     /// One address for each node that this one lists.
-    pub(crate) fn each_node(&self) -> impl Iterator<Item = Self> {
-        [&self.host_and_port].into_iter().chain(&self.other_nodes).map(|it| self.at(it))
+    pub(crate) fn into_nodes(mut self) -> impl Iterator<Item = Self> {
+        let others = std::mem::take(&mut self.other_nodes);
+        [self.clone()].into_iter().chain(others.into_iter().map(move |it| self.at(&it)))
     }
 
     /// Fails for a list of nodes, since other servers may have other data.
@@ -171,7 +172,7 @@ mod tests {
     #[test]
     fn the_nodes_of_a_list_share_the_login_and_the_database() {
         let address = Address::parse_target("redis://:a,b@one,two:2/3").unwrap();
-        let nodes: Vec<_> = address.each_node().collect();
+        let nodes: Vec<_> = address.clone().into_nodes().collect();
         let endpoints: Vec<_> = nodes.iter().map(|it| it.host_and_port.as_str()).collect();
         assert_eq!(endpoints, ["one:7379", "two:2"]);
         assert!(nodes.iter().all(|it| it.credentials == [b"a,b"] && it.database == Some(3)));

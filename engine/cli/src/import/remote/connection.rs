@@ -53,7 +53,7 @@ enum AttemptError {
 impl RetryingConnection {
     /// Connects lazily. Fails after `timeout` in which no command got through.
     pub(crate) fn new(address: Address, timeout: Duration) -> Self {
-        Self::to_any(address.each_node().collect(), timeout)
+        Self::to_any(address.into_nodes().collect(), timeout)
     }
 
     /// As [`Self::new`], with failover between at least one address.

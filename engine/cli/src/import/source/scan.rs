@@ -387,10 +387,9 @@ impl<'a, S: KeySink> SourceScan<'a, S> {
             let Some(next) = walk.advance(cursor, &strings) else {
                 if collection.is_not_skipped() && content != 0 {
                     self.digest.add((identity, content), expiry);
-                    let large = self.large_keys.iter_mut().rfind(|it| it.name == key);
-                    large
-                        .into_iter()
-                        .for_each(|it| it.persistent_kind = (!expires).then_some(kind));
+                    if let Some(large) = self.large_keys.iter_mut().rfind(|it| it.name == key) {
+                        large.persistent_kind = (!expires).then_some(kind);
+                    }
                 }
                 return collection.finish();
             };
