@@ -37,10 +37,10 @@ def assert_equal(sources, target, databases=(0,)):
             for source in sources:
                 with contextlib.closing(source.connect()) as theirs:
                     theirs.call("SELECT", database)
-                    for keys in _pages(theirs):
-                        assert _values(ours, keys) == _values(theirs, keys)
+                    for keys in key_pages(theirs):
+                        assert read_values(ours, keys) == read_values(theirs, keys)
                         expected.update(keys)
-            surplus = [key for keys in _pages(ours) for key in keys if key not in expected]
+            surplus = [key for keys in key_pages(ours) for key in keys if key not in expected]
         assert not surplus
         total += len(expected)
     return total
@@ -60,14 +60,14 @@ def _call_leniently(client, commands):
     return replies
 
 
-def _pages(client):
+def key_pages(client):
     cursor = 0
     while cursor != b"0":
         cursor, keys = client.call("SCAN", cursor, "COUNT", 1000)
         yield keys
 
 
-def _values(client, keys):
+def read_values(client, keys):
     kinds = client.call_all([("TYPE", key) for key in keys])
     expiries = client.call_all([("PEXPIRETIME", key) for key in keys])
     reads = [
@@ -92,12 +92,12 @@ def _normalize(kind, reply):
         case b"set":
             return sorted(reply)
         case b"hash":
-            return _map(reply)
+            return as_dict(reply)
         case b"zset":
-            return {member: float(score) for member, score in _map(reply).items()}
+            return {member: float(score) for member, score in as_dict(reply).items()}
         case b"stream":
-            stream = _map(reply)
-            groups = [_group(_map(group)) for group in stream[b"groups"]]
+            stream = as_dict(reply)
+            groups = [_group(as_dict(group)) for group in stream[b"groups"]]
             return [stream[name] for name in STREAM_FIELDS], groups
     return reply
 
@@ -108,5 +108,5 @@ def _group(group):
     return group[b"name"], group[b"last-delivered-id"], group[b"entries-read"], pending, consumers
 
 
-def _map(reply):
+def as_dict(reply):
     return dict(zip(reply[::2], reply[1::2], strict=True))

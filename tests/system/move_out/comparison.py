@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from tests.harness.nodes import Node, Server
 from tests.harness.resp import Client
-from tests.system.follow.keyspace import READS, _map, _pages, _values
+from tests.system.follow.keyspace import READS, as_dict, key_pages, read_values
 
 DATABASES = (0, 1, 2, 17)
 SHOWN_CHARACTERS_MAX = 300
@@ -26,14 +26,14 @@ def differences(source: Server, target: Server) -> list[str]:
 def contents(server: Server) -> dict[str, object]:
     found: dict[str, object] = {}
     with contextlib.closing(server.connect()) as client:
-        for library in map(_map, client.call("FUNCTION", "LIST", "WITHCODE")):
+        for library in map(as_dict, client.call("FUNCTION", "LIST", "WITHCODE")):
             found[f"library {library[b'library_name'].decode()}"] = library[b"library_code"]
         # Keys in a database that no test writes are differences too.
         listed = client.call("INFO", "keyspace").decode().split()
         numbers = {int(line[2:].partition(":")[0]) for line in listed if line.startswith("db")}
         for database in numbers | set(DATABASES):
             client.call("SELECT", database)
-            for keys in _pages(client):
+            for keys in key_pages(client):
                 values = _page(client, keys, has_metadata=isinstance(server, Node))
                 found |= {f"{key.decode()} in {database}": it for key, it in values.items()}
     return found
@@ -41,7 +41,7 @@ def contents(server: Server) -> dict[str, object]:
 
 def _page(client: Client, keys: list[bytes], has_metadata: bool) -> dict[bytes, list[object]]:
     kinds = dict(zip(keys, client.call_all([("TYPE", key) for key in keys]), strict=True))
-    values = _values(client, [key for key in keys if kinds[key] in READS])
+    values = read_values(client, [key for key in keys if kinds[key] in READS])
     for key, kind in kinds.items():
         if kind not in READS:
             values[key] = [kind, client.call("PEXPIRETIME", key), _module_value(client, key, kind)]

@@ -37,8 +37,17 @@ def moving(
     source: Server, target: Server, *flags: str, source_login: str = "", target_login: str = ""
 ) -> Iterator[Move]:
     """A login is `USER:PASSWORD@`."""
-    words = ["import", "--follow", f"redis://{source_login}127.0.0.1:{source.port}"]
-    words += [f"--to=redis://{target_login}127.0.0.1:{target.port}", *flags]
+    with following(
+        f"redis://{source_login}127.0.0.1:{source.port}",
+        f"redis://{target_login}127.0.0.1:{target.port}",
+        *flags,
+    ) as move:
+        yield move
+
+
+@contextlib.contextmanager
+def following(source_url: str, target_url: str, *flags: str) -> Iterator[Move]:
+    words = ["import", "--follow", source_url, f"--to={target_url}", *flags]
     with tempfile.TemporaryDirectory() as folder:
         move = Move("move", [PICCOLO, *words], 0, Path(folder))
         move.start()
