@@ -184,7 +184,7 @@ mod tests {
     fn a_removed_range_of_a_sorted_set_is_marked_by_its_ends() {
         for scores in [[f64::NEG_INFINITY, -2.5], [-1e-300, 0.0], [7.0, f64::INFINITY]] {
             let [first, last] = scores.map(|it| {
-                RangeRemoval::position_of(Element { name: b"m", value: &it.to_le_bytes() })
+                RangeRemoval::position_of(Element { name: b"m", value: &it.to_be_bytes() })
             });
             let mut operations = Vec::new();
             RangeRemoval::new(&first, &last).write(&mut operations);
