@@ -35,7 +35,7 @@ struct Refusal {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum FailureKind {
     Unserved,
-    /// Another leader may not have heard of the setting yet, and would still execute a removal.
+    /// Another shard may not have heard of the setting yet, and would still execute a removal.
     ReadOnly,
     /// The memory or the disk takes no more data.
     NoSpace,
@@ -130,7 +130,7 @@ impl Session {
             call.following_input.len() as u64 >= self.received_bytes - refusal.received_bytes
                 && match kind {
                     FailureKind::Unserved => true,
-                    FailureKind::ReadOnly => is_spread && has_peers,
+                    FailureKind::ReadOnly => is_spread && (has_peers || context.shards > 1),
                     FailureKind::NoSpace => is_spread && (has_peers || !may_free_space),
                     FailureKind::NoSpaceForAddition => {
                         is_spread && (has_peers && !refusal.has_refused || !may_free_space)

@@ -386,3 +386,17 @@ fn a_refused_addition_cancels_the_removal_that_follows_it_in_a_pipeline() {
     assert_eq!(replies.matches("-READONLY").count(), 2, "{replies}");
     assert_eq!(call(cluster, client, "LLEN b"), ":1");
 }
+
+#[test]
+fn a_refused_addition_cancels_a_removal_in_another_shard_of_a_single_node() {
+    let node = &mut Node::new();
+    node.run(&["RPUSH k job"]);
+    let first = &mut node.shards[0];
+    first.slots.adopt_read_only(&mut first.env.context, ON);
+    let pipeline: [&[&[u8]]; 2] = [&[b"LPUSH", b"k1", b"job"], &[b"LREM", b"k", b"1", b"job"]];
+    first.received(node.client, &pipeline.map(encode_command).concat());
+    (0..10).for_each(|_| node.wait(1));
+    let replies = node.reply(node.client);
+    assert_eq!(replies.matches("-READONLY").count(), 2, "{replies}");
+    assert_eq!(node.call("LLEN k"), ":1");
+}
