@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import signal
 
 import pytest
 
@@ -220,6 +221,25 @@ def test_a_restart_of_the_only_source_node_fails_the_move(valkey):
             node.start()
             node.await_ready()
             cut_over(node, move, 1)
+
+
+def test_a_restart_of_the_source_during_the_last_copy_fails_the_move(valkey):
+    with cluster(PICCOLO, 1, FLAGS, has_disks=True) as [node], moving(node, valkey) as move:
+        move.awaits()
+        move.process.send_signal(signal.SIGSTOP)
+        send(valkey, "CLIENT PAUSE 60000 WRITE")
+        send(node, "SET a 1")
+        set_read_only(node)
+        assert until(PATIENCE, lambda: send(node, "PICCOLO.BACKUP GET READ-ONLY"))
+        move.process.send_signal(signal.SIGCONT)
+        assert until(PATIENCE, lambda: int(info(valkey, "blocked_clients")))
+        node.kill()
+        node.start()
+        node.await_ready()
+        assert until(PATIENCE, lambda: send(node, "PICCOLO.BACKUP GET READ-ONLY"))
+        send(valkey, "CLIENT UNPAUSE")
+        move.exits(1)
+        assert move.has_printed("lost")
 
 
 def test_sigterm_fails_the_move_and_leaves_the_source_writable(source, valkey):

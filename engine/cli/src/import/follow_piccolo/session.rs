@@ -103,6 +103,8 @@ impl<'a> Session<'a> {
             // The cut came after all writes, and nothing is left to copy or to compare.
             let is_complete = self.audit.is_complete() && self.libraries.copied.is_some();
             if period.is_some() && is_complete && self.query_read_only()? == period {
+                // Only a cut reports that the source has lost writes while it was being read.
+                changes.next_batch(|| self.status.check_signals())?;
                 self.status.remove();
                 return Ok(key_count);
             }
@@ -121,7 +123,10 @@ impl<'a> Session<'a> {
         let (source, patience) = (&mut self.copier.source, Deadline::after(SLOW_QUERY_TIME));
         let reply = source.call(&[b"PICCOLO.BACKUP", READ_ONLY_QUERY[0], READ_ONLY_QUERY[1]])?;
         match (value::integer(&reply), ServerError::of_reply(&reply)) {
-            (Some(period @ 1..), _) => Ok(Some(period)),
+            (Some(period @ 1..), _) => {
+                self.is_read_only_pending = false;
+                Ok(Some(period))
+            }
             (Some(_), _) => {
                 let is_pending =
                     patience.remaining().is_none() && Info::fetch(source)?.is_read_only();
@@ -144,10 +149,11 @@ impl<'a> Session<'a> {
         if std::mem::replace(&mut self.read_only_period, period) == period {
             return false;
         }
-        print_line(match period {
-            Some(_) => "the source is read-only: copying the last changes",
-            None => "the source accepts writes again: the cut-over is canceled",
-        });
+        if period.is_some() {
+            print_line("the source is read-only: copying the last changes");
+        } else if !self.is_read_only_pending {
+            print_line("the source accepts writes again: the cut-over is canceled");
+        }
         // Tracking does not cover libraries.
         self.libraries.copied = None;
         period.is_some()
@@ -236,7 +242,9 @@ impl<'a> Session<'a> {
                 self.audit.check_reported(&mut self.copier, &keys)?;
             }
         }
-        let has_reconnected = self.copier.target.connection.socket_count != socket;
+        // A proxy may keep the socket open while it replaces the server.
+        let has_reconnected =
+            self.copier.target.connection.socket_count != socket || !is_same_process;
         if names.is_none() || has_reconnected {
             print_line(if has_reconnected {
                 "the connection to the target was lost: comparing all keys"
