@@ -92,15 +92,18 @@ pub enum FollowError {
     ReplicationRefused(String, String),
     /// The changes of a Piccolo source cannot be read.
     #[error(transparent)]
+    #[doc(hidden)]
     Changes(Box<BackupError>),
     /// The target cannot hold these keys or libraries, which earlier lines have named.
     #[error("the target cannot hold {0}: change or delete them, or choose another target")]
+    #[doc(hidden)]
     CannotHold(String),
     /// This key differs, although the source has not changed it since it was copied.
     #[error(
         "{0}, although the source has not changed it: no other client may write to the target \
          before the cut-over, and no key may be evicted there"
     )]
+    #[doc(hidden)]
     Altered(String),
     /// The source has this, which the target cannot hold.
     #[error("cannot follow {0}")]
