@@ -35,4 +35,4 @@ def test_a_cluster_that_is_compatible_with_0_5_refuses_both_commands() -> None:
         for line in ("PICCOLO.GETMETA k", "PICCOLO.SETWITHMETA k v a/b"):
             with pytest.raises(Refused, match=r"ERR .*upgrade every node"):
                 redis.call(*line.split())
-        assert redis.call("EXISTS", "k") == 0
+        assert redis.call("EXISTS", "k") == b"0"
