@@ -31,11 +31,16 @@ fn call_until(
     command: &str,
     is_wanted: impl Fn(&Value) -> bool,
 ) -> Value {
-    let mut replies = (0..100).map(|_| {
+    let mut replies = Vec::new();
+    for _ in 0..100 {
         world.run(SECOND / 20);
-        call(world, host, command)
-    });
-    replies.find(is_wanted).unwrap_or_else(|| panic!("{command} at host {host}"))
+        match call(world, host, command) {
+            reply if is_wanted(&reply) => return reply,
+            reply => replies.push(reply),
+        }
+    }
+    replies.dedup();
+    panic!("{command} at host {host}: {replies:?}")
 }
 
 fn set(world: &mut World, host: usize, value: &str) {
@@ -97,6 +102,8 @@ fn no_write_follows_a_positive_reply_under_random_faults() {
         for host in (0..4).filter(|_| seed % 4 < 2) {
             world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);
         }
+        // The stored settings are replicated along with the users.
+        world.hosts.iter_mut().for_each(|host| host.replicates_users = true);
         world.checkers.allow_slow_replies = true;
         start_all(world, 3);
         world.settle(60 * SECOND);
