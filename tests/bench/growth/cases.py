@@ -37,6 +37,7 @@ CONSTANT, LINEAR = Order
 
 FIXTURES = {
     "string": "SET KEY $text",
+    "typed": "PICCOLO.SETWITHMETA KEY $text text/plain",
     "word": "SET KEY 1",
     "hash": "HSET KEY < m# # > $long 1",
     "expiring": "COPY !hash KEY; HEXPIRE KEY 90000 FIELDS $n < m# >",
@@ -74,7 +75,7 @@ SWEEPS = ["DBSIZE", "KEYS *", "SCAN 0 COUNT 100", "SCAN 0 MATCH x* COUNT 10000",
 
 SMALL_READS = """
 STRLEN @string
-PICCOLO.GETMETA @string
+PICCOLO.GETMETA @typed
 GETRANGE @string 5 9
 SUBSTR @string -9 -5
 GETBIT @string $mid
