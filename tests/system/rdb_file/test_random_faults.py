@@ -6,6 +6,7 @@ chooses the settings and the faults, but not the timing. `PICCOLO_SEEDS=N` runs 
 
 import contextlib
 import os
+import signal
 import time
 from collections import Counter
 from collections.abc import Sequence
@@ -140,6 +141,13 @@ class Round:
             with pytest.raises(OSError, match="No space"):
                 self.filler.write_bytes(bytes(64 << 20))
 
+    def fill_disk_at_once(self) -> None:
+        """A running node may see the space shrink, and refuse writes before any of them fails."""
+        self.filler.unlink(missing_ok=True)
+        self.server.process.send_signal(signal.SIGSTOP)
+        self.fill_or_free_disk()
+        self.server.process.send_signal(signal.SIGCONT)
+
     def save_without_space(self) -> None:
         """Leaves less than the WAL's reserve."""
         self.filler.unlink(missing_ok=True)
@@ -154,7 +162,7 @@ class Round:
         is_held = how == "kill in a save" or random.randrange(2)
         hold.calls, hold.value = 0, random.randint(1, FSYNCS_PER_SAVE) if is_held else 0
         faults = [self.save, self.background_save, self.start_or_kill_script]
-        faults += [self.fill_or_free_disk, self.save_without_space]
+        faults += [self.fill_or_free_disk, self.fill_disk_at_once, self.save_without_space]
         for fault in random.choices(faults, k=random.randrange(6)):
             time.sleep(random.uniform(0, 0.3))
             print(fault.__name__)
