@@ -315,7 +315,12 @@ fn a_large_rename_is_atomic_and_leaks_nothing_if_the_leader_changes_at_any_step(
 #[test]
 #[ignore = "needs more time than `cargo test` has"]
 fn a_large_rename_is_atomic_and_leaks_nothing_if_a_link_breaks_at_any_step() {
-    with_a_fault_at_every_step(|cluster| cluster.break_link(C, A));
+    with_a_fault_at_every_step(|cluster| {
+        cluster.close_link(C, A);
+        // No node grants leases here, so `A` would demote `B` if time passed before its answer.
+        cluster.run();
+        cluster.break_link(C, A);
+    });
 }
 
 #[test]
