@@ -119,9 +119,6 @@ def measure(options: argparse.Namespace, keys: int, checks: Checks) -> None:
         cluster(PICCOLO, options.nodes, [*NODE_FLAGS, "--shards=1"]) as [source, *_],
         redis_server(program=VALKEY) as target,
     ):
-        # As the manual says. Otherwise the leaders gather 15 s later, and slots are copied again.
-        with contextlib.closing(source.connect()) as client:
-            client.call_patiently("CONFIG", "SET", "leader-placement", "spread")
         load = Load(source, keys, options.members, options.rate)
         load.fill()
         with load.running(), moving(source, target) as move:
