@@ -133,6 +133,7 @@ struct Report {
   heldKeys @61 :UInt64;
   missingReplicas @62 :UInt32; # replicas of its led slots that it still has to copy to other nodes
   missingKibibytes @63 :UInt32;
+  followed @64 :Bool;      # `piccolo import --follow` reads the changes of the slots that it leads
 }
 
 struct RelayedReport {

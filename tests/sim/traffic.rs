@@ -6,6 +6,7 @@ use std::time::Duration;
 use piccolo_core::shard::{LeaderPlacement, ListenerKind};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
+use piccolo_wal::cluster_backup::message::{IMPORT_ID_PREFIX, Operation, Request};
 
 use crate::client::{Expected, Workload};
 use crate::history::{Kind, Register};
@@ -232,6 +233,20 @@ impl World {
         self.close_pipeline(client);
         self.clients[client].lost_connections.clear();
         self.settle(limit);
+    }
+
+    /// Reads the shards' changes once, as `piccolo import --follow` does. The shards then count the
+    /// import as running for 30 s.
+    pub fn read_changes_for_import(&mut self, host: usize) {
+        const SLOTS_TO_REACH_ALL_SHARDS: usize = 64;
+        let (client, id) = (self.add_scripted_client(host), IMPORT_ID_PREFIX | 7);
+        let request = Request { operation: Operation::Read, id, number: 0, payload: &[] }.encode();
+        for slot in Slot::all().take(SLOTS_TO_REACH_ALL_SHARDS) {
+            let read =
+                command(&[b"PICCOLO.BACKUP", slot.number().to_string().as_bytes(), &request]);
+            self.clients[client].script.push_back((read, Expected::Any));
+        }
+        self.finish_script(client);
     }
 
     /// Adds a client at `host` that writes and reads its own key, mixing large and small values in

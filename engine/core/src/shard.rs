@@ -445,6 +445,7 @@ impl Shard {
         context.report.work =
             WorkTotals::of(&context.counters, &context.own_shared_counters().transactions);
         context.report.vetoes_home = context.settings.leader_placement == LeaderPlacement::Spread;
+        context.report.is_followed = features::backup::leader::is_followed(slots);
         context.publish_report();
     }
 

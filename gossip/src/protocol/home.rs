@@ -22,6 +22,9 @@ pub struct HomeReport {
     pub reason: u8,
     /// Whether its settings or its ring forbid any node to claim.
     pub vetoes: bool,
+    /// Whether an import follows the slots that it leads, and would copy any that moved again.
+    #[doc(hidden)]
+    pub is_followed: bool,
 }
 
 impl HomeReport {
@@ -34,6 +37,7 @@ impl HomeReport {
         to.set_home_generation(self.generation);
         to.set_home_reason(self.reason);
         to.set_vetoes_home(self.vetoes);
+        to.set_followed(self.is_followed);
     }
 
     pub(crate) fn read(from: report::Reader<'_>) -> Self {
@@ -46,6 +50,7 @@ impl HomeReport {
             generation: from.get_home_generation(),
             reason: from.get_home_reason(),
             vetoes: from.get_vetoes_home(),
+            is_followed: from.get_followed(),
         }
     }
 }

@@ -192,6 +192,7 @@ pub(crate) mod tests {
                 generation: u16::MAX,
                 reason: 3,
                 vetoes: true,
+                is_followed: true,
             },
             worker: Some(WorkerName::new(&"w".repeat(64)).unwrap()),
             has_unhealthy_disk: true,

@@ -23,6 +23,8 @@ FLAGS = [*NODE_FLAGS, "--shards=1"]
 # As the manual gives them.
 SOURCE_RULES = "%R~* +@read +info +select +piccolo.backup +function|dump"
 TARGET_RULES = "~* &* +@read +@write +@transaction +@pubsub +@connection +info"
+# Without a move, leaders gather on a node after 15 s of load there.
+GATHER_SECONDS_MAX = 20
 
 
 @pytest.fixture
@@ -156,6 +158,20 @@ def test_removed_ranges_of_a_large_sorted_set_cause_no_whole_copy(source, valkey
             cut_over(source, move)
     assert received_bytes(valkey) - before < count * member_bytes / 2
     assert not differences(source, valkey)
+
+
+def test_leaders_gather_only_after_the_move(valkey):
+    with cluster(PICCOLO, 3, FLAGS) as [node, *_], contextlib.closing(node.connect()) as client:
+
+        def gathers_under_load():
+            client.call_all([("GET", key) for key in range(100)])
+            return "leaders gather on this node" in node.log.read_text()
+
+        with moving(node, valkey) as move:
+            move.awaits()
+            assert not until(GATHER_SECONDS_MAX, gathers_under_load)
+            cut_over(node, move)
+        assert until(PATIENCE, gathers_under_load)
 
 
 def test_a_large_list_that_keeps_changing_is_named_and_copied_at_the_cut_over(source, valkey):

@@ -11,7 +11,8 @@ use piccolo_schema::recorder::RecorderReport;
 use piccolo_schema::time::UnixMillis;
 use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
 use piccolo_wal::cluster_backup::message::{
-    CLUSTER_QUERY, LOCATOR_QUERY, OWN_BACKUP_ID_PREFIX, Operation, Request, SETTINGS_QUERY,
+    CLUSTER_QUERY, IMPORT_ID_PREFIX, LOCATOR_QUERY, OWN_BACKUP_ID_PREFIX, Operation, Request,
+    SETTINGS_QUERY,
 };
 
 use super::{BackupError, ConnectionFlags, addresses, check_interrupt};
@@ -70,7 +71,8 @@ impl Node {
     pub(crate) fn known_source(address: Address, timeout: Duration) -> Self {
         let mut connection = RetryingConnection::to_known_server(address, timeout);
         connection.has_only_small_requests = true;
-        Self { connection, role: Role::Source, id: RandomState::new().hash_one(()), timeout }
+        let id = IMPORT_ID_PREFIX | (RandomState::new().hash_one(()) >> 32);
+        Self { connection, role: Role::Source, id, timeout }
     }
 
     pub(super) fn shows_progress(&self) -> bool {

@@ -45,6 +45,8 @@ pub(crate) struct ShardReport {
     pub(crate) work: WorkTotals,
     /// Its settings keep leaders spread.
     pub(crate) vetoes_home: bool,
+    /// An import reads its changes.
+    pub(crate) is_followed: bool,
     /// The number of the disk fault; 0 if there is none.
     pub(crate) disk_fault_code: u64,
     /// The disk is too full even for votes and configs.

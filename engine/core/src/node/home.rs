@@ -85,6 +85,7 @@ impl HomeClaims {
         let mut own = if measures { self.measure(shards) } else { HomeReport::default() };
         // A node of release 0.5.0 would claim in a larger cluster too, but obeys a veto.
         own.vetoes = is_too_large || shards.iter().any(|it| it.vetoes_home);
+        own.is_followed = shards.iter().any(|it| it.is_followed);
         let nodes: Vec<_> = state.members().filter_map(|it| node_work(state, it, own)).collect();
         let decision = if !measures || nodes.iter().any(|it| it.work.vetoes) {
             self.policy = Policy::default();

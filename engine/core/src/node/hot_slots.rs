@@ -118,7 +118,7 @@ impl HotSlots {
     /// Drops the claims that have lost, and those for slots that are cold or no longer owned here.
     fn end_claims(&mut self, state: &NodeState, now: Moment, load: &LeaderLoad) {
         let (me, is_allowed) = (state.me(), may_have_claims(state));
-        let is_paused = state.is_rebalancing_paused();
+        let is_paused = is_paused(state);
         let Self { own_claims, winning_claims, .. } = self;
         own_claims.retain(|slot, claim| {
             if load.hot_slots.contains_key(slot) {
@@ -185,7 +185,12 @@ fn may_have_claims(state: &NodeState) -> bool {
 }
 
 fn may_move_hot_slots(state: &NodeState) -> bool {
-    may_have_claims(state) && state.target.settled && !state.is_rebalancing_paused()
+    may_have_claims(state) && state.target.settled && !is_paused(state)
+}
+
+/// An import would copy a slot that moves again, and scan its whole target.
+fn is_paused(state: &NodeState) -> bool {
+    state.is_rebalancing_paused() || state.own_report().home.is_followed
 }
 
 fn plan_offers(state: &NodeState, load: &LeaderLoad) -> Vec<(Slot, NodeId)> {

@@ -15,6 +15,10 @@ pub const HOLD_LEASE: Duration = Duration::from_secs(2);
 #[doc(hidden)]
 pub const OWN_BACKUP_ID_PREFIX: u64 = 0xffff_ffff << 32;
 
+/// The upper half of the id with which `piccolo import --follow` reads a cluster's changes.
+#[doc(hidden)]
+pub const IMPORT_ID_PREFIX: u64 = 0xffff_fffe << 32;
+
 /// The arguments with which `PICCOLO.RESTORE` returns the cluster's encoded locator. Release 0.3.0
 /// replies with `ERR`, and is only in clusters with the plain one.
 pub const LOCATOR_QUERY: [&[u8]; 2] = [b"GET", b"LOCATOR"];

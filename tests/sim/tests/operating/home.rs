@@ -216,6 +216,38 @@ fn a_saturated_home_node_spreads_its_leaders_for_good() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn no_change_of_load_moves_leaders_until_an_import_has_ended() {
+    for_seeds("no_change_of_load_moves_leaders_until_an_import_has_ended", 0..2, |seed| {
+        let mut it = Scenario::new(seed, &[1; 3]);
+        it.world.read_changes_for_import(1);
+        it.assert_moves_nothing(SET, 30);
+        it.load(SET, 25);
+        assert_eq!(it.assert_gathered(HomeReason::Clients), 1);
+        // Only the home node has the import's requests now.
+        for hosts in [[2; 3], [0, 1, 2], [0, 1, 2], [0, 1, 2]] {
+            it.connect(&hosts);
+            it.world.read_changes_for_import(2);
+            it.assert_moves_nothing(SET, 25);
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_overload_spreads_leaders_although_an_import_follows() {
+    for_seeds("an_overload_spreads_leaders_although_an_import_follows", 0..1, |seed| {
+        let mut it = Scenario::new(seed, &[0; 2]);
+        let spread = it.counts();
+        it.world.gather_leaders(0);
+        it.world.read_changes_for_import(0);
+        it.busy_percent = 90;
+        it.load(SET, 20);
+        assert_eq!(it.counts(), spread);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn health_checks_and_cluster_clients_gather_nothing() {
     for_seeds("health_checks_and_cluster_clients_gather_nothing", 0..1, |seed| {
         let mut it = Scenario::new(seed, &[0; 3]);

@@ -153,6 +153,26 @@ fn no_hot_slot_moves_during_a_pause_or_stays_with_a_crashed_node() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn no_hot_slot_moves_or_returns_while_an_import_follows() {
+    for_seeds("no_hot_slot_moves_or_returns_while_an_import_follows", 0..1, |seed| {
+        let mut it = Scenario::new(seed, false);
+        it.world.read_changes_for_import(0);
+        it.load_all(30);
+        assert_eq!(it.counts(), [6, 0, 0]);
+        it.load_all(60);
+        assert_eq!(it.counts(), [2, 2, 2]);
+        for _ in 0..16 {
+            it.world.read_changes_for_import(0);
+            it.world.run(20 * SECOND);
+        }
+        assert_eq!(it.counts(), [2, 2, 2]);
+        it.world.run(20 * SECOND);
+        assert_eq!(it.counts(), [6, 0, 0]);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn hot_slots_return_when_an_older_node_joins() {
     for_seeds("hot_slots_return_when_an_older_node_joins", 0..1, |seed| {
         let mut it = Scenario::new(seed, false);

@@ -91,9 +91,11 @@ impl Policy {
             self.should_move = Evidence::default();
         }
         let has_reason = wanted.is_some_and(|(node, _)| Some(node) == home);
-        let should_move = wanted.is_some() && !has_reason && self.has_spare_cpu(nodes);
+        // An import copies a slot again if its leader changes, which only an overload justifies.
+        let should_stay = has_reason || nodes.iter().any(|it| it.work.is_followed);
+        let should_move = wanted.is_some() && !should_stay && self.has_spare_cpu(nodes);
         let moves = self.should_move.confirms(should_move, CLAIM_SECONDS) && !self.backs_off();
-        match (current.and_then(|it| self.reason_to_spread(it, nodes, has_reason)), wanted) {
+        match (current.and_then(|it| self.reason_to_spread(it, nodes, should_stay)), wanted) {
             (Some(why), _) => Decision::Spread(why),
             (_, Some((node, why))) if moves => Decision::Gather(node, why),
             _ => Decision::Stay,
@@ -138,10 +140,10 @@ impl Policy {
         &mut self,
         home: &NodeWork,
         nodes: &[NodeWork],
-        has_reason: bool,
+        should_stay: bool,
     ) -> Option<&'static str> {
         let is_overloaded = home.work.busy_percent >= OVERLOADED_PERCENT;
-        let is_needless = !has_reason && commands(nodes) >= COMMANDS_MIN && !self.backs_off();
+        let is_needless = !should_stay && commands(nodes) >= COMMANDS_MIN && !self.backs_off();
         if !home.can_be_home {
             Some("it is unhealthy, is stopping or does not hold every slot")
         } else if self.is_overloaded.confirms(is_overloaded, OVERLOAD_SECONDS) {

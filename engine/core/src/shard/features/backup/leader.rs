@@ -16,7 +16,9 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
 use piccolo_store::{KeyHasher, Tables};
-use piccolo_wal::cluster_backup::message::{DONE, OVERFLOWED, Operation, Report, Request};
+use piccolo_wal::cluster_backup::message::{
+    DONE, IMPORT_ID_PREFIX, OVERFLOWED, Operation, Report, Request,
+};
 use piccolo_wal::message::DiskFault;
 
 use crate::shard::context::Context;
@@ -212,6 +214,11 @@ fn holds_commits(replicas: &Replicas) -> bool {
 
 pub(crate) fn is_recorded(replicas: &Replicas) -> bool {
     replicas.observers.captures.iter().any(|capture| capture.cut.is_for_recorder)
+}
+
+/// Whether `piccolo import --follow` reads this shard's changes.
+pub(crate) fn is_followed(replicas: &Replicas) -> bool {
+    replicas.observers.captures.iter().any(|it| it.backup_id >> 32 == IMPORT_ID_PREFIX >> 32)
 }
 
 /// Whether leader transfers have to wait. Each one fails a recorder's cut, so all shards pause them
