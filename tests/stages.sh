@@ -674,6 +674,7 @@ stage_deployed() {
 stage move-pause full alone "the pause of writes and the memory of a move to Valkey"
 stage_move_pause() {
   python3 -m tests.bench.move_out pause --nodes 3
+  python3 -m tests.bench.move_out pause --nodes 3 --gathered
   python3 -m tests.bench.move_out pause --keys 3000000 --members 1000000
   python3 -m tests.bench.move_out memory --keys 10000000
 }

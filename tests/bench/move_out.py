@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness import goals
 from tests.harness.checks import Checks
-from tests.harness.nodes import Server, cluster, redis_server
+from tests.harness.nodes import Node, Server, cluster, redis_server
 from tests.harness.project import LOADGEN, PICCOLO
 from tests.harness.resp import Refused
 from tests.harness.waiting import PATIENCE, until
@@ -113,6 +113,11 @@ def await_exit(move: Move) -> float:
     return peaks[0]
 
 
+def await_gathered_leaders(node: Node) -> None:
+    if not until(PATIENCE, lambda: "leaders gather on this node" in node.log.read_text()):
+        raise TimeoutError("the leaders do not gather")
+
+
 def measure(options: argparse.Namespace, keys: int, checks: Checks) -> None:
     print(f"keys: {keys}, members: {options.members}, nodes: {options.nodes}", flush=True)
     with (
@@ -121,8 +126,11 @@ def measure(options: argparse.Namespace, keys: int, checks: Checks) -> None:
     ):
         load = Load(source, keys, options.members, options.rate)
         load.fill()
-        with load.running(), moving(source, target) as move:
-            start = time.monotonic()
+        with load.running(), contextlib.ExitStack() as stack:
+            if options.gathered:
+                await_gathered_leaders(source)
+            move = stack.enter_context(moving(source, target))
+            start, start_count = time.monotonic(), load.count
             move.awaits(seconds=SYNC_SECONDS_MAX)
             synced, synced_count = time.monotonic(), load.count
             print(f"in sync after {synced - start:.1f} s", flush=True)
@@ -135,7 +143,8 @@ def measure(options: argparse.Namespace, keys: int, checks: Checks) -> None:
             move.exits(0)
         print("the last prediction:", predictions[-1] if predictions else "none")
         rate = (count - synced_count) / (fenced - synced)
-        print(f"writes a second: {count / (fenced - start):.0f} overall, {rate:.0f} once in sync")
+        overall = (count - start_count) / (fenced - start)
+        print(f"writes a second: {overall:.0f} overall, {rate:.0f} once in sync")
         checks.holds("equal key counts and samples", load.sample(source) == load.sample(target))
     checks.at_most("peak memory of the move, MiB", mib, MEMORY_MIB_MAX)
     goals.at_most("pause, s", pause, PAUSE_SECONDS_GOAL)
@@ -155,6 +164,7 @@ def main() -> None:
     parser.add_argument("--rate", type=int, default=5000, help="writes a second")
     parser.add_argument("--nodes", type=int, default=1, help="of the source")
     parser.add_argument("--seconds", type=float, default=5, help="from `in sync` to the cut-over")
+    parser.add_argument("--gathered", action="store_true", help="start once leaders gather")
     options, checks = parser.parse_args(), Checks()
     for keys in options.keys or DEFAULT_KEYS[options.mode]:
         measure(options, keys, checks)
