@@ -3,6 +3,7 @@
 import contextlib
 import os
 import signal
+import threading
 
 import pytest
 
@@ -15,10 +16,12 @@ from tests.system.move_out.comparison import contents, differences
 from tests.system.move_out.program import (
     NODE_FLAGS,
     VALKEY,
+    following,
     moving,
     refuses_writes,
     set_read_only,
 )
+from tests.system.move_out.relay import relay
 from tests.system.rest.gateway import Gateway
 
 FLAGS = [*NODE_FLAGS, "--shards=1"]
@@ -223,16 +226,61 @@ def test_a_restart_of_the_only_source_node_fails_the_move(valkey):
             cut_over(node, move, 1)
 
 
+def hold_in_the_last_copy(node, valkey, move):
+    """`CLIENT UNPAUSE` at the target lets the move continue."""
+    move.awaits()
+    move.process.send_signal(signal.SIGSTOP)
+    send(valkey, "CLIENT PAUSE 60000 WRITE")
+    send(node, "SET a 1")
+    set_read_only(node)
+    assert until(PATIENCE, lambda: send(node, "PICCOLO.BACKUP GET READ-ONLY"))
+    move.process.send_signal(signal.SIGCONT)
+    assert until(PATIENCE, lambda: int(info(valkey, "blocked_clients")))
+
+
+@contextlib.contextmanager
+def move_held_in_the_last_cut(source, valkey):
+    """Yields the move, and an event that lets it continue."""
+    holds, is_held, may_continue = (threading.Event() for _ in range(3))
+
+    def before_request(data):
+        # Each cut begins by reading the function libraries.
+        if holds.is_set() and b"FUNCTION" in data:
+            is_held.set()
+            may_continue.wait(PATIENCE)
+
+    with (
+        relay(source.port, before_request) as port,
+        following(f"redis://127.0.0.1:{port}", f"redis://127.0.0.1:{valkey.port}") as move,
+    ):
+        hold_in_the_last_copy(source, valkey, move)
+        holds.set()
+        send(valkey, "CLIENT UNPAUSE")
+        assert is_held.wait(PATIENCE)
+        yield move, may_continue
+
+
+def test_a_cancellation_during_the_last_cut_loses_no_write(source, valkey):
+    with move_held_in_the_last_cut(source, valkey) as (move, may_continue):
+        set_read_only(source, "no")
+        assert until(PATIENCE, lambda: not refuses_writes(source))
+        may_continue.set()
+        until(PATIENCE, lambda: move.has_exited() or not differences(source, valkey))
+        cut_over(source, move, 0)
+    assert not differences(source, valkey)
+
+
+def test_a_flush_of_the_target_during_the_last_cut_is_repaired(source, valkey):
+    with move_held_in_the_last_cut(source, valkey) as (move, may_continue):
+        send(valkey, "FLUSHALL")
+        may_continue.set()
+        move.exits(0)
+    assert not differences(source, valkey)
+
+
 def test_a_restart_of_the_source_during_the_last_copy_fails_the_move(valkey):
     with cluster(PICCOLO, 1, FLAGS, has_disks=True) as [node], moving(node, valkey) as move:
-        move.awaits()
-        move.process.send_signal(signal.SIGSTOP)
-        send(valkey, "CLIENT PAUSE 60000 WRITE")
-        send(node, "SET a 1")
-        set_read_only(node)
-        assert until(PATIENCE, lambda: send(node, "PICCOLO.BACKUP GET READ-ONLY"))
-        move.process.send_signal(signal.SIGCONT)
-        assert until(PATIENCE, lambda: int(info(valkey, "blocked_clients")))
+        hold_in_the_last_copy(node, valkey, move)
         node.kill()
         node.start()
         node.await_ready()

@@ -50,6 +50,8 @@ pub(super) struct Session<'a> {
     read_only_period: Option<i64>,
     /// The setting is on, but the source cannot confirm it for all slots.
     is_read_only_pending: bool,
+    /// The setting was on when the latest round began.
+    is_cutting_over: bool,
 }
 
 impl<'a> Session<'a> {
@@ -77,6 +79,7 @@ impl<'a> Session<'a> {
             baseline,
             read_only_period: None,
             is_read_only_pending: false,
+            is_cutting_over: false,
         };
         session.start_tracking()?;
         // Again, since only later keys of other clients are reported.
@@ -99,14 +102,18 @@ impl<'a> Session<'a> {
             }
             self.audit.check_suspects(&mut self.copier)?;
             self.scan(Deadline::after(copy_time.clamp(ROUND_INTERVAL, SCAN_TIME_MAX)))?;
+            // Only a cut reports that the source has lost writes while it was being read. A cut can
+            // wait for a failover, so the checks of both sides come after it.
+            let last_batch = (period.is_some() && self.is_complete())
+                .then(|| changes.next_batch(|| self.status.check_signals()))
+                .transpose()?;
             self.check_target()?;
-            // The cut came after all writes, and nothing is left to copy or to compare.
-            let is_complete = self.audit.is_complete() && self.libraries.copied.is_some();
-            if period.is_some() && is_complete && self.query_read_only()? == period {
-                // Only a cut reports that the source has lost writes while it was being read.
-                changes.next_batch(|| self.status.check_signals())?;
-                self.status.remove();
-                return Ok(key_count);
+            if let Some(batch) = last_batch {
+                if self.is_complete() && self.query_read_only()? == period {
+                    self.status.remove();
+                    return Ok(key_count);
+                }
+                self.copy_batch(batch)?;
             }
             self.status.show(
                 &self.audit,
@@ -116,6 +123,11 @@ impl<'a> Session<'a> {
             );
             self.await_round(Deadline::after(ROUND_INTERVAL.saturating_sub(now() - start)))?;
         }
+    }
+
+    /// Whether nothing is left to copy or to compare.
+    fn is_complete(&self) -> bool {
+        self.audit.is_complete() && self.libraries.copied.is_some()
     }
 
     /// `Some` once no leader of the source can execute a write.
@@ -139,20 +151,25 @@ impl<'a> Session<'a> {
                 Ok(None)
             }
             // A node of an earlier release has joined.
-            (_, Some(ServerError::Generic(_))) => Ok(None),
+            (_, Some(ServerError::Generic(_))) => {
+                self.is_read_only_pending = Info::fetch(source)?.is_read_only();
+                Ok(None)
+            }
             _ => Err(source.unexpected_reply_error(&reply)),
         }
     }
 
     /// Returns whether a cut-over has begun.
     fn set_read_only_period(&mut self, period: Option<i64>) -> bool {
+        let is_cutting_over = period.is_some() || self.is_read_only_pending;
+        if std::mem::replace(&mut self.is_cutting_over, is_cutting_over) && !is_cutting_over {
+            print_line("the source accepts writes again: the cut-over is canceled");
+        }
         if std::mem::replace(&mut self.read_only_period, period) == period {
             return false;
         }
         if period.is_some() {
             print_line("the source is read-only: copying the last changes");
-        } else if !self.is_read_only_pending {
-            print_line("the source accepts writes again: the cut-over is canceled");
         }
         // Tracking does not cover libraries.
         self.libraries.copied = None;
