@@ -36,6 +36,7 @@ BATCHES_PER_SECOND = 100
 # One in this many writes goes to the sorted set.
 SORTED_SET_STRIDE = 5
 SAMPLE_KEYS = 2000
+SLOTS = 16384
 
 
 class Load:
@@ -113,9 +114,8 @@ def await_exit(move: Move) -> float:
     return peaks[0]
 
 
-def await_gathered_leaders(node: Node) -> None:
-    if not until(PATIENCE, lambda: "leaders gather on this node" in node.log.read_text()):
-        raise TimeoutError("the leaders do not gather")
+def leads_all_slots(node: Node) -> bool:
+    return node.metrics()["piccolo_slots_led"] == SLOTS
 
 
 def measure(options: argparse.Namespace, keys: int, checks: Checks) -> None:
@@ -127,8 +127,8 @@ def measure(options: argparse.Namespace, keys: int, checks: Checks) -> None:
         load = Load(source, keys, options.members, options.rate)
         load.fill()
         with load.running(), contextlib.ExitStack() as stack:
-            if options.gathered:
-                await_gathered_leaders(source)
+            if options.gathered and not until(PATIENCE, lambda: leads_all_slots(source)):
+                raise TimeoutError("the leaders do not gather")
             move = stack.enter_context(moving(source, target))
             start, start_count = time.monotonic(), load.count
             move.awaits(seconds=SYNC_SECONDS_MAX)
@@ -136,6 +136,7 @@ def measure(options: argparse.Namespace, keys: int, checks: Checks) -> None:
             print(f"in sync after {synced - start:.1f} s", flush=True)
             time.sleep(options.seconds)
             predictions = [line for line in move.log.read_text().splitlines() if "pause" in line]
+            print("one node leads all slots:", leads_all_slots(source))
             fenced, count = time.monotonic(), load.count
             set_read_only(source)
             mib = await_exit(move)
