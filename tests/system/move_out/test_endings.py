@@ -4,6 +4,7 @@ import contextlib
 import os
 import signal
 import threading
+import time
 
 import pytest
 
@@ -27,6 +28,9 @@ from tests.system.rest.gateway import Gateway
 FLAGS = [*NODE_FLAGS, "--shards=1"]
 LOGIN = "mover:secret@"
 TYPE_HEADERS = {"Content-Type": "text/html", "Content-Encoding": "br"}
+LIBRARY = "#!lua name=numbers\nredis.register_function('one', function() return 1 end)"
+# About how long a request to the source waits if its node fails.
+FAILOVER_SECONDS = 0.5
 
 
 @pytest.fixture
@@ -239,43 +243,54 @@ def hold_in_the_last_copy(node, valkey, move):
 
 
 @contextlib.contextmanager
-def move_held_in_the_last_cut(source, valkey):
-    """Yields the move, and an event that lets it continue."""
-    holds, is_held, may_continue = (threading.Event() for _ in range(3))
+def move_held_at(step, source, valkey, login=""):
+    """Runs the block while the move's last cut or last query waits, and then ends the move."""
+    has_copied, has_cut, is_held, may_continue = (threading.Event() for _ in range(4))
 
     def before_request(data):
         # Each cut begins by reading the function libraries.
-        if holds.is_set() and b"FUNCTION" in data:
+        if has_copied.is_set() and b"FUNCTION" in data:
+            has_cut.set()
+        if has_cut.is_set() and (step == "cut" or b"READ-ONLY" in data) and not is_held.is_set():
             is_held.set()
             may_continue.wait(PATIENCE)
 
     with (
         relay(source.port, before_request) as port,
-        following(f"redis://127.0.0.1:{port}", f"redis://127.0.0.1:{valkey.port}") as move,
+        following(f"redis://127.0.0.1:{port}", f"redis://{login}127.0.0.1:{valkey.port}") as move,
     ):
         hold_in_the_last_copy(source, valkey, move)
-        holds.set()
+        has_copied.set()
         send(valkey, "CLIENT UNPAUSE")
         assert is_held.wait(PATIENCE)
-        yield move, may_continue
-
-
-def test_a_cancellation_during_the_last_cut_loses_no_write(source, valkey):
-    with move_held_in_the_last_cut(source, valkey) as (move, may_continue):
-        set_read_only(source, "no")
-        assert until(PATIENCE, lambda: not refuses_writes(source))
+        yield
+        time.sleep(FAILOVER_SECONDS)
         may_continue.set()
         until(PATIENCE, lambda: move.has_exited() or not differences(source, valkey))
         cut_over(source, move, 0)
+
+
+@pytest.mark.parametrize("step", ["cut", "query"])
+def test_a_cancellation_during_the_last_checks_loses_no_write(source, valkey, step):
+    with move_held_at(step, source, valkey):
+        set_read_only(source, "no")
+        assert until(PATIENCE, lambda: not refuses_writes(source))
     assert not differences(source, valkey)
 
 
-def test_a_flush_of_the_target_during_the_last_cut_is_repaired(source, valkey):
-    with move_held_in_the_last_cut(source, valkey) as (move, may_continue):
-        send(valkey, "FLUSHALL")
-        may_continue.set()
-        move.exits(0)
+@pytest.mark.parametrize("step", ["cut", "query"])
+@pytest.mark.parametrize("rule", ["+client|tracking", "-client|tracking"])
+@pytest.mark.parametrize("change", ["FLUSHALL", "SWAPDB 0 1", "FUNCTION FLUSH"])
+def test_a_loss_at_the_target_during_the_last_checks_is_repaired(
+    source, valkey, step, rule, change
+):
+    restrict(valkey, rule)
+    with contextlib.closing(source.connect()) as client:
+        client.call("FUNCTION", "LOAD", LIBRARY)
+    with move_held_at(step, source, valkey, LOGIN):
+        send(valkey, change)
     assert not differences(source, valkey)
+    assert send(valkey, "FCALL one 0") == b"1"
 
 
 def test_a_restart_of_the_source_during_the_last_copy_fails_the_move(valkey):

@@ -32,6 +32,8 @@ const SCAN_TIME_MAX: Duration = Duration::from_secs(2);
 /// While the setting is off, the query is answered at once.
 const SLOW_QUERY_TIME: Duration = Duration::from_millis(900);
 const READ_ONLY_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Slower checks are repeated: one may have waited for a failover, and so outdated the others.
+const LAST_CHECKS_TIME_MAX: Duration = Duration::from_millis(250);
 
 pub(super) struct Session<'a> {
     sides: &'a Sides,
@@ -46,12 +48,15 @@ pub(super) struct Session<'a> {
     tracking: Option<Tracking>,
     /// The target's `INFO`, and the number of the socket that writes, when tracking began.
     baseline: (Info, u64),
+    /// The target's flushes and swaps. Tracking reports no `SWAPDB`.
+    database_change_count: u64,
     /// The source's number for the time in which it is read-only.
     read_only_period: Option<i64>,
     /// The setting is on, but the source cannot confirm it for all slots.
     is_read_only_pending: bool,
     /// The setting was on when the latest round began.
     is_cutting_over: bool,
+    last_checks_time_max: Duration,
 }
 
 impl<'a> Session<'a> {
@@ -64,6 +69,7 @@ impl<'a> Session<'a> {
         let target = &mut copier.target.connection;
         let audit = Audit::new(have_metadata(&mut copier.source, target)?);
         let baseline = (Info::fetch(target)?, target.socket_count);
+        let database_change_count = Info::fetch_database_change_count(target)?;
         let source_database_count = Info::fetch(&mut copier.source)?.database_count() as u64;
         let (libraries, status) = (Libraries::default(), Status::new());
         let mut session = Self {
@@ -77,9 +83,11 @@ impl<'a> Session<'a> {
             status,
             tracking: None,
             baseline,
+            database_change_count,
             read_only_period: None,
             is_read_only_pending: false,
             is_cutting_over: false,
+            last_checks_time_max: LAST_CHECKS_TIME_MAX,
         };
         session.start_tracking()?;
         // Again, since only later keys of other clients are reported.
@@ -102,18 +110,10 @@ impl<'a> Session<'a> {
             }
             self.audit.check_suspects(&mut self.copier)?;
             self.scan(Deadline::after(copy_time.clamp(ROUND_INTERVAL, SCAN_TIME_MAX)))?;
-            // Only a cut reports that the source has lost writes while it was being read. A cut can
-            // wait for a failover, so the checks of both sides come after it.
-            let last_batch = (period.is_some() && self.is_complete())
-                .then(|| changes.next_batch(|| self.status.check_signals()))
-                .transpose()?;
             self.check_target()?;
-            if let Some(batch) = last_batch {
-                if self.is_complete() && self.query_read_only()? == period {
-                    self.status.remove();
-                    return Ok(key_count);
-                }
-                self.copy_batch(batch)?;
+            if period.is_some() && self.is_complete() && self.confirm_end(&changes)? {
+                self.status.remove();
+                return Ok(key_count);
             }
             self.status.show(
                 &self.audit,
@@ -123,6 +123,26 @@ impl<'a> Session<'a> {
             );
             self.await_round(Deadline::after(ROUND_INTERVAL.saturating_sub(now() - start)))?;
         }
+    }
+
+    /// Checks both sides once more, and returns whether the move has ended.
+    fn confirm_end(&mut self, changes: &Changes) -> Result<bool, FollowError> {
+        // Only a cut reports that the source has lost writes while it was being read.
+        let batch = changes.next_batch(|| self.status.check_signals())?;
+        let start = now();
+        // Tracking does not cover libraries.
+        self.libraries.copied = None;
+        self.libraries.update(batch.cut.libraries.clone(), &mut self.copier.target)?;
+        self.check_target()?;
+        if self.is_complete() && self.query_read_only()? == self.read_only_period {
+            let time = now() - start;
+            if time <= self.last_checks_time_max {
+                return Ok(true);
+            }
+            // The checks may always be this slow.
+            self.last_checks_time_max = 2 * time;
+        }
+        self.copy_batch(batch).map(|()| false)
     }
 
     /// Whether nothing is left to copy or to compare.
@@ -170,9 +190,8 @@ impl<'a> Session<'a> {
         }
         if period.is_some() {
             print_line("the source is read-only: copying the last changes");
+            self.last_checks_time_max = LAST_CHECKS_TIME_MAX;
         }
-        // Tracking does not cover libraries.
-        self.libraries.copied = None;
         period.is_some()
     }
 
@@ -246,6 +265,9 @@ impl<'a> Session<'a> {
     fn check_target(&mut self) -> Result<(), FollowError> {
         self.lock.renew(&mut self.copier.target.connection)?;
         let names = self.tracking.as_mut().map_or(Some(BTreeSet::new()), Tracking::take);
+        let count = Info::fetch_database_change_count(&mut self.copier.target.connection)?;
+        let has_same_databases = std::mem::replace(&mut self.database_change_count, count) == count;
+        let names = names.filter(|_| has_same_databases);
         let info = Info::fetch(&mut self.copier.target.connection)?;
         let (baseline, socket) = &self.baseline;
         let is_same_process = info.run_id() == baseline.run_id();

@@ -17,7 +17,23 @@ impl Info {
     /// counts too few.
     pub(crate) fn fetch(connection: &mut RetryingConnection) -> Result<Self, ImportError> {
         connection.call(&[b"PING"])?;
-        let reply = connection.call(&[b"INFO"])?;
+        Self::call(connection, &[b"INFO"])
+    }
+
+    /// How many commands have emptied or swapped databases; 0 if the server does not tell.
+    pub(crate) fn fetch_database_change_count(
+        connection: &mut RetryingConnection,
+    ) -> Result<u64, ImportError> {
+        let stats = Self::call(connection, &[b"INFO", b"commandstats"])?;
+        let calls = |name| {
+            stats.field(name)?.strip_prefix("calls=")?.split(',').next()?.parse::<u64>().ok()
+        };
+        let names = ["cmdstat_flushall", "cmdstat_flushdb", "cmdstat_swapdb"];
+        Ok(names.into_iter().filter_map(calls).sum())
+    }
+
+    fn call(connection: &mut RetryingConnection, words: &[&[u8]]) -> Result<Self, ImportError> {
+        let reply = connection.call(words)?;
         let text = value::bulk(&reply).ok_or_else(|| connection.unexpected_reply_error(&reply))?;
         Ok(Self(String::from_utf8_lossy(text).into_owned()))
     }
