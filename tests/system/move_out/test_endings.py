@@ -30,7 +30,7 @@ LOGIN = "mover:secret@"
 TYPE_HEADERS = {"Content-Type": "text/html", "Content-Encoding": "br"}
 LIBRARY = "#!lua name=numbers\nredis.register_function('one', function() return 1 end)"
 # About how long a request to the source waits if its node fails.
-FAILOVER_SECONDS = 0.5
+FAILOVER_SECONDS = 1
 
 
 @pytest.fixture
@@ -291,6 +291,46 @@ def test_a_loss_at_the_target_during_the_last_checks_is_repaired(
         send(valkey, change)
     assert not differences(source, valkey)
     assert send(valkey, "FCALL one 0") == b"1"
+
+
+def test_a_slow_last_query_does_not_let_the_next_slow_one_count(source, valkey):
+    has_copied, requests = threading.Event(), []
+
+    def before_request(data):
+        if has_copied.is_set() and b"FUNCTION" in data:
+            requests.append("cut")
+        elif requests and b"READ-ONLY" in data:
+            requests.append("query")
+            # The second query begins a round, and the others end one.
+            if requests.count("query") == 3:
+                send(valkey, "FLUSHALL")
+            if requests.count("query") in (1, 3):
+                time.sleep(FAILOVER_SECONDS)
+
+    with (
+        relay(source.port, before_request) as port,
+        following(f"redis://127.0.0.1:{port}", f"redis://127.0.0.1:{valkey.port}") as move,
+    ):
+        hold_in_the_last_copy(source, valkey, move)
+        has_copied.set()
+        send(valkey, "CLIENT UNPAUSE")
+        move.exits(0)
+    assert requests.count("query") >= 3
+    assert not differences(source, valkey)
+
+
+def test_endless_swaps_of_other_databases_fail_the_cut_over(source, valkey):
+    def before_request(data):
+        if b"commandstats" in data:
+            send(valkey, "SWAPDB 2 3")
+
+    with (
+        relay(valkey.port, before_request) as port,
+        following(f"redis://127.0.0.1:{source.port}/0", f"redis://127.0.0.1:{port}/0") as move,
+    ):
+        move.awaits("comparing all keys")
+        cut_over(source, move, 1)
+        assert move.has_printed("keeps sending FLUSHDB, FLUSHALL or SWAPDB")
 
 
 def test_a_restart_of_the_source_during_the_last_copy_fails_the_move(valkey):

@@ -159,6 +159,13 @@ pub enum FollowError {
     /// Another error, and the state in which it leaves the target.
     #[error("{0}; {1}")]
     Stopped(Box<FollowError>, &'static str),
+    /// The target's databases were flushed or swapped again and again during a cut-over.
+    #[error(
+        "a client of the target keeps sending FLUSHDB, FLUSHALL or SWAPDB, so the cut-over cannot \
+         end: stop that client, even if it uses other databases"
+    )]
+    #[doc(hidden)]
+    DatabasesKeepChanging,
 }
 
 impl FollowError {

@@ -32,8 +32,10 @@ const SCAN_TIME_MAX: Duration = Duration::from_secs(2);
 /// While the setting is off, the query is answered at once.
 const SLOW_QUERY_TIME: Duration = Duration::from_millis(900);
 const READ_ONLY_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Slower checks are repeated: one may have waited for a failover, and so outdated the others.
-const LAST_CHECKS_TIME_MAX: Duration = Duration::from_millis(250);
+/// A query that takes this much more than twice the fastest may have waited for a failover.
+const QUERY_DELAY_MAX: Duration = Duration::from_millis(250);
+/// Each flush or swap at the target starts a comparison of all keys, while writers wait.
+const DATABASE_CHANGES_PER_CUT_OVER_MAX: u32 = 2;
 
 pub(super) struct Session<'a> {
     sides: &'a Sides,
@@ -56,7 +58,10 @@ pub(super) struct Session<'a> {
     is_read_only_pending: bool,
     /// The setting was on when the latest round began.
     is_cutting_over: bool,
-    last_checks_time_max: Duration,
+    /// The fastest query that has confirmed read-only mode.
+    fastest_query_time: Duration,
+    /// How many checks have found a flush or swap at the target since the cut-over began.
+    database_changes_in_cut_over: u32,
 }
 
 impl<'a> Session<'a> {
@@ -87,7 +92,8 @@ impl<'a> Session<'a> {
             read_only_period: None,
             is_read_only_pending: false,
             is_cutting_over: false,
-            last_checks_time_max: LAST_CHECKS_TIME_MAX,
+            fastest_query_time: Duration::MAX,
+            database_changes_in_cut_over: 0,
         };
         session.start_tracking()?;
         // Again, since only later keys of other clients are reported.
@@ -129,18 +135,17 @@ impl<'a> Session<'a> {
     fn confirm_end(&mut self, changes: &Changes) -> Result<bool, FollowError> {
         // Only a cut reports that the source has lost writes while it was being read.
         let batch = changes.next_batch(|| self.status.check_signals())?;
-        let start = now();
         // Tracking does not cover libraries.
         self.libraries.copied = None;
         self.libraries.update(batch.cut.libraries.clone(), &mut self.copier.target)?;
         self.check_target()?;
-        if self.is_complete() && self.query_read_only()? == self.read_only_period {
-            let time = now() - start;
-            if time <= self.last_checks_time_max {
-                return Ok(true);
-            }
-            // The checks may always be this slow.
-            self.last_checks_time_max = 2 * time;
+        // The target may change while the last query waits, so a slow one does not count.
+        let (start, usual_time) = (now(), self.fastest_query_time);
+        if self.is_complete()
+            && self.query_read_only()? == self.read_only_period
+            && (now() - start).saturating_sub(QUERY_DELAY_MAX) <= 2 * usual_time
+        {
+            return Ok(true);
         }
         self.copy_batch(batch).map(|()| false)
     }
@@ -152,16 +157,17 @@ impl<'a> Session<'a> {
 
     /// `Some` once no leader of the source can execute a write.
     fn query_read_only(&mut self) -> Result<Option<i64>, ImportError> {
-        let (source, patience) = (&mut self.copier.source, Deadline::after(SLOW_QUERY_TIME));
+        let (source, start) = (&mut self.copier.source, now());
         let reply = source.call(&[b"PICCOLO.BACKUP", READ_ONLY_QUERY[0], READ_ONLY_QUERY[1]])?;
+        let time = now() - start;
         match (value::integer(&reply), ServerError::of_reply(&reply)) {
             (Some(period @ 1..), _) => {
+                self.fastest_query_time = self.fastest_query_time.min(time);
                 self.is_read_only_pending = false;
                 Ok(Some(period))
             }
             (Some(_), _) => {
-                let is_pending =
-                    patience.remaining().is_none() && Info::fetch(source)?.is_read_only();
+                let is_pending = time >= SLOW_QUERY_TIME && Info::fetch(source)?.is_read_only();
                 if !std::mem::replace(&mut self.is_read_only_pending, is_pending) && is_pending {
                     print_line(
                         "waiting until all of the source is read-only: if that lasts, look for \
@@ -190,7 +196,7 @@ impl<'a> Session<'a> {
         }
         if period.is_some() {
             print_line("the source is read-only: copying the last changes");
-            self.last_checks_time_max = LAST_CHECKS_TIME_MAX;
+            self.database_changes_in_cut_over = 0;
         }
         period.is_some()
     }
@@ -265,9 +271,6 @@ impl<'a> Session<'a> {
     fn check_target(&mut self) -> Result<(), FollowError> {
         self.lock.renew(&mut self.copier.target.connection)?;
         let names = self.tracking.as_mut().map_or(Some(BTreeSet::new()), Tracking::take);
-        let count = Info::fetch_database_change_count(&mut self.copier.target.connection)?;
-        let has_same_databases = std::mem::replace(&mut self.database_change_count, count) == count;
-        let names = names.filter(|_| has_same_databases);
         let info = Info::fetch(&mut self.copier.target.connection)?;
         let (baseline, socket) = &self.baseline;
         let is_same_process = info.run_id() == baseline.run_id();
@@ -281,10 +284,12 @@ impl<'a> Session<'a> {
                 self.audit.check_reported(&mut self.copier, &keys)?;
             }
         }
+        // After the comparison, which may have waited for the source.
+        let has_changed_databases = self.check_databases()?;
         // A proxy may keep the socket open while it replaces the server.
         let has_reconnected =
             self.copier.target.connection.socket_count != socket || !is_same_process;
-        if names.is_none() || has_reconnected {
+        if names.is_none() || has_changed_databases || has_reconnected {
             print_line(if has_reconnected {
                 "the connection to the target was lost: comparing all keys"
             } else {
@@ -303,6 +308,20 @@ impl<'a> Session<'a> {
             })?;
         }
         Ok(())
+    }
+
+    /// Whether a database of the target has been flushed or swapped since the last call.
+    fn check_databases(&mut self) -> Result<bool, FollowError> {
+        let count = Info::fetch_database_change_count(&mut self.copier.target.connection)?;
+        let earlier = std::mem::replace(&mut self.database_change_count, count);
+        // A restart lowers the count.
+        if count > earlier && self.read_only_period.is_some() {
+            self.database_changes_in_cut_over += 1;
+            if self.database_changes_in_cut_over > DATABASE_CHANGES_PER_CUT_OVER_MAX {
+                return Err(FollowError::DatabasesKeepChanging);
+            }
+        }
+        Ok(count != earlier)
     }
 
     fn start_tracking(&mut self) -> Result<(), ImportError> {

@@ -26,7 +26,9 @@ impl Info {
     ) -> Result<u64, ImportError> {
         let stats = Self::call(connection, &[b"INFO", b"commandstats"])?;
         let calls = |name| {
-            stats.field(name)?.strip_prefix("calls=")?.split(',').next()?.parse::<u64>().ok()
+            let line = stats.field(name)?;
+            let count = |key| line.split(',').find_map(|it| it.strip_prefix(key)?.parse().ok());
+            u64::checked_sub(count("calls=")?, count("failed_calls=").unwrap_or(0))
         };
         let names = ["cmdstat_flushall", "cmdstat_flushdb", "cmdstat_swapdb"];
         Ok(names.into_iter().filter_map(calls).sum())
