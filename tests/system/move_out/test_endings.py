@@ -301,10 +301,9 @@ def test_a_slow_last_query_does_not_let_the_next_slow_one_count(source, valkey):
             requests.append("cut")
         elif requests and b"READ-ONLY" in data:
             requests.append("query")
-            # The second query begins a round, and the others end one.
-            if requests.count("query") == 3:
+            if requests.count("query") == 2:
                 send(valkey, "FLUSHALL")
-            if requests.count("query") in (1, 3):
+            if requests.count("query") <= 2:
                 time.sleep(FAILOVER_SECONDS)
 
     with (
@@ -317,6 +316,47 @@ def test_a_slow_last_query_does_not_let_the_next_slow_one_count(source, valkey):
         move.exits(0)
     assert requests.count("query") >= 3
     assert not differences(source, valkey)
+
+
+def test_a_cut_over_ends_although_the_source_has_become_slow(source, valkey):
+    has_copied = threading.Event()
+
+    def before_request(data):
+        if has_copied.is_set() and b"READ-ONLY" in data:
+            time.sleep(FAILOVER_SECONDS)
+
+    with (
+        relay(source.port, before_request) as port,
+        following(f"redis://127.0.0.1:{port}", f"redis://127.0.0.1:{valkey.port}") as move,
+    ):
+        hold_in_the_last_copy(source, valkey, move)
+        has_copied.set()
+        send(valkey, "CLIENT UNPAUSE")
+        move.exits(0)
+    assert not differences(source, valkey)
+
+
+def test_a_stray_write_during_a_slow_last_comparison_fails_the_move(source, valkey):
+    has_copied, has_cut, has_compared = (threading.Event() for _ in range(3))
+
+    def before_request(data):
+        if has_copied.is_set() and b"FUNCTION" in data and not has_cut.is_set():
+            has_cut.set()
+            send(valkey, "SELECT 3;SET unrelated 1")
+        elif b"unrelated" in data and not has_compared.is_set():
+            has_compared.set()
+            send(valkey, "DEL list")
+            time.sleep(FAILOVER_SECONDS)
+
+    with (
+        relay(source.port, before_request) as port,
+        following(f"redis://127.0.0.1:{port}/0", f"redis://127.0.0.1:{valkey.port}/0") as move,
+    ):
+        hold_in_the_last_copy(source, valkey, move)
+        has_copied.set()
+        send(valkey, "CLIENT UNPAUSE")
+        move.exits(1)
+        assert move.has_printed("`list`")
 
 
 def test_endless_swaps_of_other_databases_fail_the_cut_over(source, valkey):

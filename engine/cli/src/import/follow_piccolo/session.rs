@@ -32,8 +32,10 @@ const SCAN_TIME_MAX: Duration = Duration::from_secs(2);
 /// While the setting is off, the query is answered at once.
 const SLOW_QUERY_TIME: Duration = Duration::from_millis(900);
 const READ_ONLY_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A query that takes this much more than twice the fastest may have waited for a failover.
-const QUERY_DELAY_MAX: Duration = Duration::from_millis(250);
+/// The target may change while the last checks wait for the source, so a longer wait repeats them.
+const SOURCE_WAIT_MAX: Duration = Duration::from_millis(250);
+/// The source may always be that slow.
+const LAST_CHECK_ATTEMPTS_MAX: u32 = 4;
 /// Each flush or swap at the target starts a comparison of all keys, while writers wait.
 const DATABASE_CHANGES_PER_CUT_OVER_MAX: u32 = 2;
 
@@ -58,8 +60,6 @@ pub(super) struct Session<'a> {
     is_read_only_pending: bool,
     /// The setting was on when the latest round began.
     is_cutting_over: bool,
-    /// The fastest query that has confirmed read-only mode.
-    fastest_query_time: Duration,
     /// How many checks have found a flush or swap at the target since the cut-over began.
     database_changes_in_cut_over: u32,
 }
@@ -92,7 +92,6 @@ impl<'a> Session<'a> {
             read_only_period: None,
             is_read_only_pending: false,
             is_cutting_over: false,
-            fastest_query_time: Duration::MAX,
             database_changes_in_cut_over: 0,
         };
         session.start_tracking()?;
@@ -135,19 +134,19 @@ impl<'a> Session<'a> {
     fn confirm_end(&mut self, changes: &Changes) -> Result<bool, FollowError> {
         // Only a cut reports that the source has lost writes while it was being read.
         let batch = changes.next_batch(|| self.status.check_signals())?;
-        // Tracking does not cover libraries.
-        self.libraries.copied = None;
-        self.libraries.update(batch.cut.libraries.clone(), &mut self.copier.target)?;
-        self.check_target()?;
-        // The target may change while the last query waits, so a slow one does not count.
-        let (start, usual_time) = (now(), self.fastest_query_time);
-        if self.is_complete()
-            && self.query_read_only()? == self.read_only_period
-            && (now() - start).saturating_sub(QUERY_DELAY_MAX) <= 2 * usual_time
-        {
-            return Ok(true);
+        for _ in 0..LAST_CHECK_ATTEMPTS_MAX {
+            // Tracking does not cover libraries.
+            self.libraries.copied = None;
+            self.libraries.update(batch.cut.libraries.clone(), &mut self.copier.target)?;
+            let (comparison_time, start) = (self.check_target()?, now());
+            if !self.is_complete() || self.query_read_only()? != self.read_only_period {
+                return self.copy_batch(batch).map(|()| false);
+            }
+            if comparison_time + (now() - start) <= SOURCE_WAIT_MAX {
+                break;
+            }
         }
-        self.copy_batch(batch).map(|()| false)
+        Ok(true)
     }
 
     /// Whether nothing is left to copy or to compare.
@@ -157,17 +156,16 @@ impl<'a> Session<'a> {
 
     /// `Some` once no leader of the source can execute a write.
     fn query_read_only(&mut self) -> Result<Option<i64>, ImportError> {
-        let (source, start) = (&mut self.copier.source, now());
+        let (source, patience) = (&mut self.copier.source, Deadline::after(SLOW_QUERY_TIME));
         let reply = source.call(&[b"PICCOLO.BACKUP", READ_ONLY_QUERY[0], READ_ONLY_QUERY[1]])?;
-        let time = now() - start;
         match (value::integer(&reply), ServerError::of_reply(&reply)) {
             (Some(period @ 1..), _) => {
-                self.fastest_query_time = self.fastest_query_time.min(time);
                 self.is_read_only_pending = false;
                 Ok(Some(period))
             }
             (Some(_), _) => {
-                let is_pending = time >= SLOW_QUERY_TIME && Info::fetch(source)?.is_read_only();
+                let is_pending =
+                    patience.remaining().is_none() && Info::fetch(source)?.is_read_only();
                 if !std::mem::replace(&mut self.is_read_only_pending, is_pending) && is_pending {
                     print_line(
                         "waiting until all of the source is read-only: if that lasts, look for \
@@ -268,7 +266,8 @@ impl<'a> Session<'a> {
     }
 
     /// Looks for changes that the target has had since the last call, other than the import's.
-    fn check_target(&mut self) -> Result<(), FollowError> {
+    /// Returns how long it has taken to compare the reported keys with the source's.
+    fn check_target(&mut self) -> Result<Duration, FollowError> {
         self.lock.renew(&mut self.copier.target.connection)?;
         let names = self.tracking.as_mut().map_or(Some(BTreeSet::new()), Tracking::take);
         let info = Info::fetch(&mut self.copier.target.connection)?;
@@ -277,14 +276,14 @@ impl<'a> Session<'a> {
         if is_same_process && info.evicted_key_count() != baseline.evicted_key_count() {
             return Err(FollowError::Evicted);
         }
-        let socket = *socket;
+        let (socket, start) = (*socket, now());
         if let Some(names) = &names {
             for database in self.databases(&info) {
                 let keys: Vec<_> = names.iter().map(|name| (database, name.clone())).collect();
                 self.audit.check_reported(&mut self.copier, &keys)?;
             }
         }
-        // After the comparison, which may have waited for the source.
+        let comparison_time = now() - start;
         let has_changed_databases = self.check_databases()?;
         // A proxy may keep the socket open while it replaces the server.
         let has_reconnected =
@@ -307,7 +306,7 @@ impl<'a> Session<'a> {
                 Duration::ZERO
             })?;
         }
-        Ok(())
+        Ok(comparison_time)
     }
 
     /// Whether a database of the target has been flushed or swapped since the last call.
