@@ -69,6 +69,12 @@ impl FailureKind {
             Self::NoSpaceForAddition => &[],
         }
     }
+
+    /// Whether it also refuses a barrier that only reads, such as EVAL_RO. After an unserved
+    /// command, each of those would wait for a timeout of its own.
+    fn refuses_reads(self) -> bool {
+        self == Self::Unserved
+    }
 }
 
 impl Session {
@@ -83,7 +89,8 @@ impl Session {
     ) {
         let Some(class) = self.replies.class_of(reply_seq) else { return };
         let Some((kind, refusal)) = FailureKind::of(class, cause, error) else { return };
-        self.replies.refuse_deferred_after(reply_seq, kind.refused_classes(), &refusal);
+        let classes = kind.refused_classes();
+        self.replies.refuse_deferred_after(reply_seq, classes, kind.refuses_reads(), &refusal);
         if kind == FailureKind::Unserved {
             self.replies.refuse_overdue_after(reply_seq, context.now.moment, &refusal);
         }
@@ -137,10 +144,11 @@ impl Session {
                     }
                 }
         });
-        let refusal = failure
-            .0
-            .iter_mut()
-            .find(|(kind, _)| is_message || kind.refused_classes().contains(&class));
+        let may_write = self.may_write(call);
+        let refusal = failure.0.iter_mut().find(|(kind, _)| {
+            is_message
+                || kind.refused_classes().contains(&class) && (may_write || kind.refuses_reads())
+        });
         let reply = refusal.map(|(_, refusal)| {
             refusal.has_refused = true;
             refusal.reply.clone()
@@ -153,6 +161,14 @@ impl Session {
             self.has_looked_up_script = false;
         }
         reply
+    }
+
+    /// Whether the command, or the transaction that it ends, may change keys or publish.
+    fn may_write(&self, call: &Invocation<'_>) -> bool {
+        let mut queued = self.transaction.iter().flat_map(|it| &it.commands);
+        call.command.is_write()
+            || matches!(call.command.executor(), Executor::Session(SessionCommand::Exec))
+                && queued.any(|it| it.command.is_write())
     }
 
     /// Commands that only change the connection, such as SELECT, are plain even in strict mode.

@@ -13,6 +13,7 @@ use piccolo_store::slot_set::SlotSet;
 use super::cluster::{A, B, C, Cluster, replies, requests, slot};
 use super::messaging::{call, read, submit};
 use super::transactions::{self, begin_increments};
+use crate::shard::context::settings::PipelineOrder;
 use crate::shard::features::read_only::marked_slots;
 use crate::shard::protocol::encode_command;
 use crate::shard::testing::{connect, exchange, pair};
@@ -399,4 +400,30 @@ fn a_refused_addition_cancels_a_removal_in_another_shard_of_a_single_node() {
     let replies = node.reply(node.client);
     assert_eq!(replies.matches("-READONLY").count(), 2, "{replies}");
     assert_eq!(node.call("LLEN k"), ":1");
+}
+
+#[test]
+fn a_refused_write_cancels_no_later_read_of_its_pipeline() {
+    const SCRIPT: &str = "EVAL_RO return(redis.call('llen',KEYS[1])) 1 b";
+    for order in [PipelineOrder::AcquireRelease, PipelineOrder::Strict] {
+        for (lines, expected) in [
+            (&["LLEN b"][..], ":1"),
+            (&[SCRIPT], ":1"),
+            (&["MULTI", "LLEN b", "LLEN k", "EXEC"], "*2 :1 :0"),
+            (&["MULTI", SCRIPT, "EXEC"], "*1 :1"),
+            (&["MULTI", "LLEN k", "LPOP b", "EXEC", "LLEN b"], "CONFIG SET. :1"),
+        ] {
+            let cluster = &mut transactions::cluster();
+            cluster.shard(B).set_pipeline_order(order);
+            let client = cluster.client(B);
+            assert_eq!(call(cluster, client, "RPUSH b job"), ":1");
+            adopt(cluster, A, ON);
+            submit(cluster, client, "LPUSH k job");
+            lines.iter().for_each(|line| submit(cluster, client, line));
+            cluster.run();
+            let replies = read(cluster, client);
+            assert_refused(&replies);
+            assert!(replies.ends_with(expected), "{order:?} {lines:?}: {replies}");
+        }
+    }
 }

@@ -361,11 +361,12 @@ impl ReplyOrder {
         &mut self,
         reply_seq: u64,
         classes: &[OrderClass],
+        includes_reads: bool,
         refusal: &Bytes,
     ) {
         let Some(deferred) = &mut self.dependencies.deferred else { return };
         let refuse = |command: &mut DeferredCommand| {
-            if reply_seq < command.reply_seq {
+            if reply_seq < command.reply_seq && (command.request.is_write || includes_reads) {
                 command.refusal.get_or_insert_with(|| refusal.clone());
             }
         };
