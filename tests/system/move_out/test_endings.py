@@ -15,6 +15,7 @@ from tests.system.follow.keyspace import info, send
 from tests.system.follow.program import command, run
 from tests.system.move_out.comparison import contents, differences
 from tests.system.move_out.program import (
+    IN_SYNC,
     NODE_FLAGS,
     VALKEY,
     following,
@@ -243,25 +244,35 @@ def hold_in_the_last_copy(node, valkey, move):
 
 
 @contextlib.contextmanager
+def last_checks(source, valkey, before_request, login="", path=""):
+    """Yields a move that has made its last copy. `before_request` gets what it asks the source."""
+    has_copied = threading.Event()
+    with (
+        relay(source.port, lambda data: has_copied.is_set() and before_request(data)) as port,
+        following(
+            f"redis://127.0.0.1:{port}{path}", f"redis://{login}127.0.0.1:{valkey.port}{path}"
+        ) as move,
+    ):
+        hold_in_the_last_copy(source, valkey, move)
+        has_copied.set()
+        send(valkey, "CLIENT UNPAUSE")
+        yield move
+
+
+@contextlib.contextmanager
 def move_held_at(step, source, valkey, login=""):
     """Runs the block while the move's last cut or last query waits, and then ends the move."""
-    has_copied, has_cut, is_held, may_continue = (threading.Event() for _ in range(4))
+    has_cut, is_held, may_continue = (threading.Event() for _ in range(3))
 
     def before_request(data):
         # Each cut begins by reading the function libraries.
-        if has_copied.is_set() and b"FUNCTION" in data:
+        if b"FUNCTION" in data:
             has_cut.set()
         if has_cut.is_set() and (step == "cut" or b"READ-ONLY" in data) and not is_held.is_set():
             is_held.set()
             may_continue.wait(PATIENCE)
 
-    with (
-        relay(source.port, before_request) as port,
-        following(f"redis://127.0.0.1:{port}", f"redis://{login}127.0.0.1:{valkey.port}") as move,
-    ):
-        hold_in_the_last_copy(source, valkey, move)
-        has_copied.set()
-        send(valkey, "CLIENT UNPAUSE")
+    with last_checks(source, valkey, before_request, login) as move:
         assert is_held.wait(PATIENCE)
         yield
         time.sleep(FAILOVER_SECONDS)
@@ -294,10 +305,10 @@ def test_a_loss_at_the_target_during_the_last_checks_is_repaired(
 
 
 def test_a_slow_last_query_does_not_let_the_next_slow_one_count(source, valkey):
-    has_copied, requests = threading.Event(), []
+    requests = []
 
     def before_request(data):
-        if has_copied.is_set() and b"FUNCTION" in data:
+        if b"FUNCTION" in data:
             requests.append("cut")
         elif requests and b"READ-ONLY" in data:
             requests.append("query")
@@ -306,41 +317,27 @@ def test_a_slow_last_query_does_not_let_the_next_slow_one_count(source, valkey):
             if requests.count("query") <= 2:
                 time.sleep(FAILOVER_SECONDS)
 
-    with (
-        relay(source.port, before_request) as port,
-        following(f"redis://127.0.0.1:{port}", f"redis://127.0.0.1:{valkey.port}") as move,
-    ):
-        hold_in_the_last_copy(source, valkey, move)
-        has_copied.set()
-        send(valkey, "CLIENT UNPAUSE")
+    with last_checks(source, valkey, before_request) as move:
         move.exits(0)
     assert requests.count("query") >= 3
     assert not differences(source, valkey)
 
 
 def test_a_cut_over_ends_although_the_source_has_become_slow(source, valkey):
-    has_copied = threading.Event()
-
     def before_request(data):
-        if has_copied.is_set() and b"READ-ONLY" in data:
+        if b"READ-ONLY" in data:
             time.sleep(FAILOVER_SECONDS)
 
-    with (
-        relay(source.port, before_request) as port,
-        following(f"redis://127.0.0.1:{port}", f"redis://127.0.0.1:{valkey.port}") as move,
-    ):
-        hold_in_the_last_copy(source, valkey, move)
-        has_copied.set()
-        send(valkey, "CLIENT UNPAUSE")
+    with last_checks(source, valkey, before_request) as move:
         move.exits(0)
     assert not differences(source, valkey)
 
 
 def test_a_stray_write_during_a_slow_last_comparison_fails_the_move(source, valkey):
-    has_copied, has_cut, has_compared = (threading.Event() for _ in range(3))
+    has_cut, has_compared = threading.Event(), threading.Event()
 
     def before_request(data):
-        if has_copied.is_set() and b"FUNCTION" in data and not has_cut.is_set():
+        if b"FUNCTION" in data and not has_cut.is_set():
             has_cut.set()
             send(valkey, "SELECT 3;SET unrelated 1")
         elif b"unrelated" in data and not has_compared.is_set():
@@ -348,29 +345,56 @@ def test_a_stray_write_during_a_slow_last_comparison_fails_the_move(source, valk
             send(valkey, "DEL list")
             time.sleep(FAILOVER_SECONDS)
 
-    with (
-        relay(source.port, before_request) as port,
-        following(f"redis://127.0.0.1:{port}/0", f"redis://127.0.0.1:{valkey.port}/0") as move,
-    ):
-        hold_in_the_last_copy(source, valkey, move)
-        has_copied.set()
-        send(valkey, "CLIENT UNPAUSE")
+    with last_checks(source, valkey, before_request, path="/0") as move:
         move.exits(1)
         assert move.has_printed("`list`")
 
 
-def test_endless_swaps_of_other_databases_fail_the_cut_over(source, valkey):
+@contextlib.contextmanager
+def move_with_a_change_before_each_check(source, target, change):
     def before_request(data):
         if b"commandstats" in data:
+            change()
+
+    source_url = f"redis://127.0.0.1:{source.port}/0"
+    with (
+        relay(target.port, before_request) as port,
+        following(source_url, f"redis://127.0.0.1:{port}/0", "--wait=3") as move,
+    ):
+        move.awaits(f"{IN_SYNC}|comparing all keys")
+        yield move
+
+
+def test_endless_swaps_of_other_databases_fail_the_cut_over(source, valkey):
+    with move_with_a_change_before_each_check(
+        source, valkey, lambda: send(valkey, "SWAPDB 2 3")
+    ) as move:
+        cut_over(source, move, 1)
+        assert move.has_printed("(?s)SWAPDB.*keeps starting again")
+
+
+def test_endless_flushes_at_another_node_fail_the_cut_over(source):
+    with (
+        cluster(PICCOLO, 3, FLAGS) as [target, other, _],
+        move_with_a_change_before_each_check(
+            source, target, lambda: send(other, "SELECT 3;SET a 1;FLUSHDB")
+        ) as move,
+    ):
+        cut_over(source, move, 1)
+        assert move.has_printed("(?s)FLUSHDB.*keeps starting again")
+
+
+def test_a_cut_over_ends_once_the_swaps_stop(source, valkey):
+    swaps = iter(range(10))
+
+    def swap():
+        if info(source, "piccolo_read_only") == "1" and next(swaps, None) is not None:
             send(valkey, "SWAPDB 2 3")
 
-    with (
-        relay(valkey.port, before_request) as port,
-        following(f"redis://127.0.0.1:{source.port}/0", f"redis://127.0.0.1:{port}/0") as move,
-    ):
-        move.awaits("comparing all keys")
-        cut_over(source, move, 1)
-        assert move.has_printed("keeps sending FLUSHDB, FLUSHALL or SWAPDB")
+    with move_with_a_change_before_each_check(source, valkey, swap) as move:
+        cut_over(source, move, 0)
+    assert next(swaps, None) is None
+    assert not differences(source, valkey)
 
 
 def test_a_restart_of_the_source_during_the_last_copy_fails_the_move(valkey):

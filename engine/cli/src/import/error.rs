@@ -159,13 +159,14 @@ pub enum FollowError {
     /// Another error, and the state in which it leaves the target.
     #[error("{0}; {1}")]
     Stopped(Box<FollowError>, &'static str),
-    /// The target's databases were flushed or swapped again and again during a cut-over.
+    /// The comparison of all keys had to start again and again during a cut-over.
     #[error(
-        "a client of the target keeps sending FLUSHDB, FLUSHALL or SWAPDB, so the cut-over cannot \
-         end: stop that client, even if it uses other databases"
+        "the cut-over cannot end, because the comparison of all keys keeps starting again: stop \
+         the target's other clients, even those of other databases, and check its nodes and the \
+         connection to it"
     )]
     #[doc(hidden)]
-    DatabasesKeepChanging,
+    TargetKeepsChanging,
 }
 
 impl FollowError {

@@ -36,8 +36,9 @@ const READ_ONLY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SOURCE_WAIT_MAX: Duration = Duration::from_millis(250);
 /// The source may always be that slow.
 const LAST_CHECK_ATTEMPTS_MAX: u32 = 4;
-/// Each flush or swap at the target starts a comparison of all keys, while writers wait.
-const DATABASE_CHANGES_PER_CUT_OVER_MAX: u32 = 2;
+/// With more repairs than this, for longer than `--wait`, a cut-over fails. A Piccolo target causes
+/// one each second until it has noticed a node's failure.
+const REPAIRS_PER_CUT_OVER_MAX: u32 = 30;
 
 pub(super) struct Session<'a> {
     sides: &'a Sides,
@@ -60,8 +61,8 @@ pub(super) struct Session<'a> {
     is_read_only_pending: bool,
     /// The setting was on when the latest round began.
     is_cutting_over: bool,
-    /// How many checks have found a flush or swap at the target since the cut-over began.
-    database_changes_in_cut_over: u32,
+    /// How many repairs this cut-over has started, and `--wait` after the first of them.
+    repairs_in_cut_over: Option<(u32, Deadline)>,
 }
 
 impl<'a> Session<'a> {
@@ -92,7 +93,7 @@ impl<'a> Session<'a> {
             read_only_period: None,
             is_read_only_pending: false,
             is_cutting_over: false,
-            database_changes_in_cut_over: 0,
+            repairs_in_cut_over: None,
         };
         session.start_tracking()?;
         // Again, since only later keys of other clients are reported.
@@ -192,9 +193,9 @@ impl<'a> Session<'a> {
         if std::mem::replace(&mut self.read_only_period, period) == period {
             return false;
         }
+        self.repairs_in_cut_over = None;
         if period.is_some() {
             print_line("the source is read-only: copying the last changes");
-            self.database_changes_in_cut_over = 0;
         }
         period.is_some()
     }
@@ -284,43 +285,44 @@ impl<'a> Session<'a> {
             }
         }
         let comparison_time = now() - start;
-        let has_changed_databases = self.check_databases()?;
+        let count = Info::fetch_database_change_count(&mut self.copier.target.connection)?;
+        let has_changed_databases =
+            std::mem::replace(&mut self.database_change_count, count) != count;
         // A proxy may keep the socket open while it replaces the server.
         let has_reconnected =
             self.copier.target.connection.socket_count != socket || !is_same_process;
-        if names.is_none() || has_changed_databases || has_reconnected {
-            print_line(if has_reconnected {
-                "the connection to the target was lost: comparing all keys"
-            } else {
-                "the target may have changed any key: comparing all keys"
-            });
-            // A write of the lost connection may still be on its way.
-            let may_be_late = has_reconnected && (is_same_process || info.is_piccolo());
-            let target = &mut self.copier.target.connection;
-            self.baseline = (Info::fetch(target)?, target.socket_count);
-            self.start_tracking()?;
-            self.libraries.copied = None;
-            self.start_repair(if may_be_late {
-                UNANSWERED_WRITE_TIME_MAX
-            } else {
-                Duration::ZERO
-            })?;
-        }
+        let cause = if has_reconnected {
+            "the connection to the target was lost"
+        } else if has_changed_databases {
+            "a client has sent FLUSHDB, FLUSHALL or SWAPDB to the target"
+        } else if names.is_none() {
+            "the target may have changed any key, as after FLUSHDB, many writes or a node's failure"
+        } else {
+            return Ok(comparison_time);
+        };
+        print_line(&format!("{cause}: comparing all keys"));
+        self.count_repair()?;
+        // A write of the lost connection may still be on its way.
+        let may_be_late = has_reconnected && (is_same_process || info.is_piccolo());
+        let target = &mut self.copier.target.connection;
+        self.baseline = (Info::fetch(target)?, target.socket_count);
+        self.start_tracking()?;
+        self.libraries.copied = None;
+        self.start_repair(if may_be_late { UNANSWERED_WRITE_TIME_MAX } else { Duration::ZERO })?;
         Ok(comparison_time)
     }
 
-    /// Whether a database of the target has been flushed or swapped since the last call.
-    fn check_databases(&mut self) -> Result<bool, FollowError> {
-        let count = Info::fetch_database_change_count(&mut self.copier.target.connection)?;
-        let earlier = std::mem::replace(&mut self.database_change_count, count);
-        // A restart lowers the count.
-        if count > earlier && self.read_only_period.is_some() {
-            self.database_changes_in_cut_over += 1;
-            if self.database_changes_in_cut_over > DATABASE_CHANGES_PER_CUT_OVER_MAX {
-                return Err(FollowError::DatabasesKeepChanging);
+    /// Fails a cut-over that would otherwise keep the writers waiting for good.
+    fn count_repair(&mut self) -> Result<(), FollowError> {
+        if self.read_only_period.is_some() {
+            let first = (0, Deadline::after(self.sides.timeout));
+            let (count, deadline) = self.repairs_in_cut_over.get_or_insert(first);
+            *count += 1;
+            if *count > REPAIRS_PER_CUT_OVER_MAX && deadline.remaining().is_none() {
+                return Err(FollowError::TargetKeepsChanging);
             }
         }
-        Ok(count != earlier)
+        Ok(())
     }
 
     fn start_tracking(&mut self) -> Result<(), ImportError> {
