@@ -13,6 +13,7 @@ use piccolo_command::run::execabort_reason;
 use piccolo_command::{Executor, OrderClass, SessionCommand};
 
 use super::dispatch::Invocation;
+use super::reply_order::dependencies::only_reads;
 use super::session::Session;
 use crate::shard::context::Context;
 use crate::shard::context::settings::PipelineOrder;
@@ -166,9 +167,9 @@ impl Session {
     /// Whether the command, or the transaction that it ends, may change keys or publish.
     fn may_write(&self, call: &Invocation<'_>) -> bool {
         let mut queued = self.transaction.iter().flat_map(|it| &it.commands);
-        call.command.is_write()
+        !only_reads(call.command)
             || matches!(call.command.executor(), Executor::Session(SessionCommand::Exec))
-                && queued.any(|it| it.command.is_write())
+                && queued.any(|it| !only_reads(it.command))
     }
 
     /// Commands that only change the connection, such as SELECT, are plain even in strict mode.

@@ -409,6 +409,8 @@ fn a_refused_write_cancels_no_later_read_of_its_pipeline() {
         for (lines, expected) in [
             (&["LLEN b"][..], ":1"),
             (&[SCRIPT], ":1"),
+            (&["PFCOUNT {b}h"], ":0"),
+            (&["MULTI", "PFCOUNT {b}h", "EXEC"], "*1 :0"),
             (&["MULTI", "LLEN b", "LLEN k", "EXEC"], "*2 :1 :0"),
             (&["MULTI", SCRIPT, "EXEC"], "*1 :1"),
             (&["MULTI", "LLEN k", "LPOP b", "EXEC", "LLEN b"], "CONFIG SET. :1"),
@@ -419,7 +421,9 @@ fn a_refused_write_cancels_no_later_read_of_its_pipeline() {
             assert_eq!(call(cluster, client, "RPUSH b job"), ":1");
             adopt(cluster, A, ON);
             submit(cluster, client, "LPUSH k job");
-            lines.iter().for_each(|line| submit(cluster, client, line));
+            for line in lines {
+                submit(cluster, client, line);
+            }
             cluster.run();
             let replies = read(cluster, client);
             assert_refused(&replies);

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use piccolo_command::{OrderClass, Pipelining};
+use piccolo_command::spec::Flags;
+use piccolo_command::{Command, OrderClass, Pipelining};
+use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
@@ -79,12 +81,37 @@ pub(crate) struct DeferredCommand {
     pub(crate) resp3: bool,
     /// The reply that it gets instead of being sent, because an awaited command has failed.
     pub(crate) refusal: Option<Bytes>,
-    /// An addition that strict order has made a barrier.
-    is_strict_addition: bool,
+    effect: Effect,
     deadlines: Deadlines,
     awaited_ends: AwaitedEnds,
     /// The deferred command before it in its slot.
     previous_seq_in_slot: Option<u64>,
+}
+
+/// What a command does, whatever class strict order has given it. It decides which failures refuse
+/// the command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Effect {
+    Read,
+    Addition,
+    Other,
+}
+
+impl Effect {
+    pub(crate) fn of(command: &Command, args: &Args<'_>) -> Self {
+        if only_reads(command) {
+            Self::Read
+        } else if command.pipelining(args).class == OrderClass::Addition {
+            Self::Addition
+        } else {
+            Self::Other
+        }
+    }
+}
+
+/// Whether a command neither changes a value nor publishes. PFCOUNT only writes its cached count.
+pub(crate) fn only_reads(command: &Command) -> bool {
+    !command.is_write() || command.flags.contains(Flags::READONLY)
 }
 
 /// From when an unserved command also fails a deferred one of any class, since each step of a chain
@@ -234,6 +261,7 @@ impl ReplyOrder {
         pipelining: Pipelining,
         request: SlotRequest<'static>,
         resp3: bool,
+        effect: Effect,
         deadlines: Deadlines,
     ) {
         Path::DeferredCommand.count();
@@ -248,20 +276,11 @@ impl ReplyOrder {
             request,
             resp3,
             refusal: None,
-            is_strict_addition: false,
+            effect,
             deadlines,
             awaited_ends,
             previous_seq_in_slot: deferred.latest_seq_by_slot.insert(slot, reply_seq),
         });
-    }
-
-    /// Lets a failure refuse the barrier that was deferred last as it would refuse an addition.
-    pub(crate) fn mark_last_barrier_as_addition(&mut self) {
-        if let Some(deferred) = &mut self.dependencies.deferred
-            && let Some(last) = deferred.queues[OrderClass::Barrier as usize].back_mut()
-        {
-            last.is_strict_addition = true;
-        }
     }
 
     /// Takes the request of the last pending reply, if that is a deferred deletion. The caller must
@@ -366,7 +385,7 @@ impl ReplyOrder {
     ) {
         let Some(deferred) = &mut self.dependencies.deferred else { return };
         let refuse = |command: &mut DeferredCommand| {
-            if reply_seq < command.reply_seq && (command.request.is_write || includes_reads) {
+            if reply_seq < command.reply_seq && (command.effect != Effect::Read || includes_reads) {
                 command.refusal.get_or_insert_with(|| refusal.clone());
             }
         };
@@ -375,7 +394,7 @@ impl ReplyOrder {
         }
         if classes.contains(&OrderClass::Addition) {
             let barriers = deferred.queues[OrderClass::Barrier as usize].iter_mut();
-            barriers.filter(|it| it.is_strict_addition).for_each(refuse);
+            barriers.filter(|it| it.effect == Effect::Addition).for_each(refuse);
         }
     }
 }

@@ -6,14 +6,15 @@ use piccolo_schema::link::RequestKind;
 
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::Invocation;
-use crate::shard::clients::reply_order::dependencies::{Deadlines, DeferredCommand, KeyedCommand};
+use crate::shard::clients::reply_order::dependencies::{
+    Deadlines, DeferredCommand, Effect, KeyedCommand,
+};
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
 use crate::shard::clients::session::Pause;
 use crate::shard::env::ShardEnv;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::slots::Slots;
-use crate::shard::transport::ConnectionId;
 
 impl ShardIo<'_> {
     /// Forwards or defers the `request` for a RESP command. Returns false, and pauses the client,
@@ -57,13 +58,7 @@ impl ShardIo<'_> {
             let replaces = previous.is_some_and(|it| it.only_deletes) && command.creates_key(args);
             let timeout = self.forwarder.requests.request_timeout.0;
             let deadlines = Deadlines::new(self.now(), timeout);
-            defer(self, connection_id, request, pipelining, deadlines, replaces);
-            if class == OrderClass::Barrier
-                && command.pipelining(args).class == OrderClass::Addition
-                && let Some(session) = self.connections.session(connection_id)
-            {
-                session.replies.mark_last_barrier_as_addition();
-            }
+            defer(self, call, request, pipelining, deadlines, replaces);
         }
         if let Some((key, session)) = key.zip(self.connections.session(connection_id)) {
             let only_deletes = class == OrderClass::Deletion && has_short_reply && args.len() == 2;
@@ -110,7 +105,7 @@ impl Clients {
 /// need not wait.
 fn defer(
     ShardIo { connections, env: ShardEnv { context, .. }, .. }: &mut ShardIo<'_>,
-    connection_id: ConnectionId,
+    &Invocation { connection_id, command, ref args, .. }: &Invocation<'_>,
     request: SlotRequest<'_>,
     pipelining: Pipelining,
     deadlines: Deadlines,
@@ -126,7 +121,13 @@ fn defer(
         None => (kind, body.into_owned().into()),
     };
     let request = SlotRequest { task_part_id, slot, database, kind, is_write, body };
-    session.replies.defer_last(pipelining, request, session.resp3, deadlines);
+    session.replies.defer_last(
+        pipelining,
+        request,
+        session.resp3,
+        Effect::of(command, args),
+        deadlines,
+    );
     if let Some(pending) = session.replies.pending(reply_seq).filter(|_| deletion.is_some()) {
         pending.answers_previous_command = true;
         if session.replies.mark_deferred_due() {
