@@ -220,6 +220,23 @@ def test_a_target_without_tracking_is_compared_at_the_cut_over(source, valkey, h
     assert not differences(source, valkey)
 
 
+def test_tracking_starts_although_its_first_subscriber_is_disconnected(source, valkey):
+    killed = []
+
+    def before_request(data):
+        if b"REDIRECT" in data and not killed:
+            killed.append(send(valkey, "CLIENT KILL TYPE pubsub"))
+
+    with (
+        relay(valkey.port, before_request) as port,
+        following(f"redis://127.0.0.1:{source.port}", f"redis://127.0.0.1:{port}") as move,
+    ):
+        move.awaits()
+        cut_over(source, move, 0)
+        assert not move.has_printed("without CLIENT TRACKING")
+    assert int(killed[0])
+
+
 def test_a_restart_of_the_only_source_node_fails_the_move(valkey):
     with cluster(PICCOLO, 1, FLAGS, has_disks=True) as [node]:
         send(node, "SET a 1")

@@ -294,7 +294,7 @@ impl<'a> Session<'a> {
         let cause = if has_reconnected {
             "the connection to the target was lost"
         } else if has_changed_databases {
-            "a client has sent FLUSHDB, FLUSHALL or SWAPDB to the target"
+            "the target's count of FLUSHDB, FLUSHALL and SWAPDB calls has changed"
         } else if names.is_none() {
             "the target may have changed any key, as after FLUSHDB, many writes or a node's failure"
         } else {
@@ -327,7 +327,12 @@ impl<'a> Session<'a> {
 
     fn start_tracking(&mut self) -> Result<(), ImportError> {
         let (target, info) = (&mut self.copier.target.connection, &self.baseline.0);
-        let tracking = Tracking::start(target, info, self.sides.timeout);
+        let mut start = || Tracking::start(target, info, self.sides.timeout);
+        let tracking = match start() {
+            // The target also refuses tracking if the new subscriber has just been disconnected.
+            Err(ImportError::Refused(..)) => start(),
+            result => result,
+        };
         // A node's INFO counts only its own evictions. Before 0.6.0, NOLOOP hides those of a write.
         if info.is_piccolo()
             && info.may_evict()
