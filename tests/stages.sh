@@ -485,11 +485,12 @@ run_crate_tests() {
   return "$failed"
 }
 
-stage sans-io 2 cpu "the slow tests of the core, the store and the ring, with all seeds"
+stage sans-io 2 cpu "the slow tests of the core, store, ring and parsers, with all seeds"
 stage_sans_io() {
   build_tests
   grep -E "$SANS_IO_TESTS" "$scratch/tests" >"$scratch/sans-io"
   run_crate_tests "$scratch/sans-io"
+  run_test malformed_input
 }
 
 stage crates 6 nodes "the crates' other ignored tests, such as the comparisons with Redis"

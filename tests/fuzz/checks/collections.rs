@@ -45,6 +45,9 @@ pub(crate) fn check(mut bytes: &[u8]) -> Vec<&'static str> {
         let mut words =
             if what % 2 == 0 { vec![*name, keys[form]] } else { vec![*name, "1", keys[form]] };
         words.extend(more.iter().map(|byte| word(usize::from(*byte), keys)));
+        if let Some(pair) = position_of_fields(name).and_then(|at| words.get_mut(at..at + 2)) {
+            pair.copy_from_slice(&["FIELDS", "1"]);
+        }
         accepted.extend(slot.execute(&words.join(" ")).then_some(name));
     }
     assert_eq!(slot.leader.digest(&hasher()), slot.replica.digest(&hasher()), "after {accepted:?}");
@@ -57,6 +60,16 @@ pub(crate) fn names() -> Vec<&'static str> {
     let own = command::all().iter().filter(|command| groups.contains(&command.group_name()));
     let of_any = ["rename", "copy", "move", "pexpire", "persist", "append", "set", "del", "sort"];
     own.map(|command| command.name).chain(of_any).collect()
+}
+
+/// Where a command needs `FIELDS` and a count, which random words would almost never give it.
+fn position_of_fields(name: &str) -> Option<usize> {
+    match name {
+        "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" => Some(3),
+        "httl" | "hpttl" | "hexpiretime" | "hpexpiretime" | "hpersist" | "hgetex" | "hsetex"
+        | "hgetdel" => Some(2),
+        _ => None,
+    }
 }
 
 fn word(byte: usize, keys: [&str; 2]) -> &str {
