@@ -103,6 +103,11 @@ impl<'a> Round<'a> {
         self.send_transactions_and_jobs(&writable);
         self.collect();
         self.check_messages(&writable);
+        // A round can be shorter than the failover during which a node reports `Down`.
+        if !were_reads_slow && self.experiences.values().any(Experience::is_down_but_reads) {
+            self.testbed.run(REPLY_TIME_MAX);
+            self.sample_verdicts();
+        }
         verdicts::check(self.testbed, self.oracle, &self.experiences, were_reads_slow);
     }
 

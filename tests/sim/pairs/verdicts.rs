@@ -37,6 +37,10 @@ impl Experience {
         self.has_failed_servez |= !passes;
     }
 
+    pub(super) fn is_down_but_reads(&self) -> bool {
+        !self.has_missed_read && self.verdicts.iter().all(|it| it.state == Grade::Down)
+    }
+
     /// A read in a slot that `awaits_write` fails for the same reason as that write.
     pub(super) fn record(
         &mut self,
@@ -103,7 +107,7 @@ fn check_grade(
         (_, Some(failure)) if always(|it| it == Grade::Ok) => {
             testbed.report(Kind::VerdictTooGood, format!("{failure}, but {says}"));
         }
-        _ if !seen.has_missed_read && !were_reads_slow && always(|it| it == Grade::Down) => {
+        _ if !were_reads_slow && seen.is_down_but_reads() => {
             testbed.report(Kind::VerdictTooBad, format!("every read succeeds, but {says}"));
         }
         (None, None) if serves_all && !seen.has_passed_servez => {
