@@ -312,7 +312,7 @@ impl<'a> Session<'a> {
         Ok(comparison_time)
     }
 
-    /// Fails a cut-over that would otherwise keep the writers waiting for good.
+    /// Fails a cut-over that would otherwise keep the writers waiting forever.
     fn count_repair(&mut self) -> Result<(), FollowError> {
         if self.read_only_period.is_some() {
             let first = (0, Deadline::after(self.sides.timeout));
