@@ -28,6 +28,7 @@ mod protected_mode;
 pub(crate) mod reply_order;
 pub(crate) mod session;
 pub(crate) mod topology;
+mod writes;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

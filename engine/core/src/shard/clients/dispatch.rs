@@ -286,7 +286,8 @@ impl Clients {
         match check_command(&env.context, session, call) {
             Ok(()) => {
                 if session.failure.is_some()
-                    && let Some(error) = session.refuse_after_failure(&env.context, call)
+                    && let Some(error) =
+                        session.refuse_after_failure(&env.context, &slots.scripts, call)
                 {
                     session.shown = Shown::No;
                     self.connections.send_reply(call.connection_id, |reply| reply.raw(&error));

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use piccolo_command::pubsub::MessagingCommand;
 use piccolo_command::run::execabort_reason;
+use piccolo_command::script::ScriptingState;
 use piccolo_command::{Executor, OrderClass, SessionCommand};
 
 use super::dispatch::Invocation;
-use super::reply_order::dependencies::only_reads;
 use super::session::Session;
 use crate::shard::context::Context;
 use crate::shard::context::settings::PipelineOrder;
@@ -120,6 +120,7 @@ impl Session {
     pub(super) fn refuse_after_failure(
         &mut self,
         context: &Context,
+        scripts: &ScriptingState,
         call: &Invocation<'_>,
     ) -> Option<Bytes> {
         let (mut failure, class) = (self.failure.take()?, self.class_of_unsent(call));
@@ -145,7 +146,7 @@ impl Session {
                     }
                 }
         });
-        let may_write = self.may_write(call);
+        let may_write = !self.only_reads(call, (scripts, context.now.moment));
         let refusal = failure.0.iter_mut().find(|(kind, _)| {
             is_message
                 || kind.refused_classes().contains(&class) && (may_write || kind.refuses_reads())
@@ -162,14 +163,6 @@ impl Session {
             self.has_looked_up_script = false;
         }
         reply
-    }
-
-    /// Whether the command, or the transaction that it ends, may change keys or publish.
-    fn may_write(&self, call: &Invocation<'_>) -> bool {
-        let mut queued = self.transaction.iter().flat_map(|it| &it.commands);
-        !only_reads(call.command)
-            || matches!(call.command.executor(), Executor::Session(SessionCommand::Exec))
-                && queued.any(|it| !only_reads(it.command))
     }
 
     /// Commands that only change the connection, such as SELECT, are plain even in strict mode.

@@ -405,10 +405,14 @@ fn a_refused_addition_cancels_a_removal_in_another_shard_of_a_single_node() {
 #[test]
 fn a_refused_write_cancels_no_later_read_of_its_pipeline() {
     const SCRIPT: &str = "EVAL_RO return(redis.call('llen',KEYS[1])) 1 b";
+    const DECLARED: &str = "EVAL #!lua\tflags=no-writes\nreturn(redis.call('llen',KEYS[1])) 1 b";
     for order in [PipelineOrder::AcquireRelease, PipelineOrder::Strict] {
         for (lines, expected) in [
             (&["LLEN b"][..], ":1"),
             (&[SCRIPT], ":1"),
+            (&[DECLARED], ":1"),
+            (&["MULTI", DECLARED, "EXEC"], "*1 :1"),
+            (&["EVAL return(redis.call('lpop',KEYS[1])) 1 b", "LLEN b"], "CONFIG SET. :1"),
             (&["PFCOUNT {b}h"], ":0"),
             (&["MULTI", "PFCOUNT {b}h", "EXEC"], "*1 :0"),
             (&["MULTI", "LLEN b", "LLEN k", "EXEC"], "*2 :1 :0"),

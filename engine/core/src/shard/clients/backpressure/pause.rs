@@ -1,7 +1,7 @@
 //! Pauses the commands of this node's clients: for CLIENT PAUSE, or while the disk is behind.
 
+use piccolo_command::Command;
 use piccolo_command::script::ScriptingState;
-use piccolo_command::{Command, Place, SessionCommand};
 use piccolo_resp::{Args, Span};
 use piccolo_schema::time::Moment;
 
@@ -38,13 +38,15 @@ impl ClientPause {
         self,
         command: &Command,
         (input, spans): (&[u8], &[Span]),
-        (scripts, now): (&ScriptingState, Moment),
+        scripts: (&ScriptingState, Moment),
         session: &mut Session,
         first: bool,
     ) -> bool {
-        // A pause must not keep the node from saving and stopping.
+        let args = Args::new(input, spans);
+        // A pause must not keep the node from saving and stopping. Without a lease, FCALL waits for
+        // one, and is then checked again.
         let waits = self.includes_reads && !session.login.is_loader
-            || may_write(command, &Args::new(input, spans), session, scripts, now);
+            || session.may_write(command, &args, scripts, Command::is_write) == Some(true);
         if waits && first {
             session.pause = Pause::UntilUnpaused;
         }
@@ -62,30 +64,5 @@ impl ClientPause {
             session.pause = Pause::UntilUnpaused;
         }
         waits
-    }
-}
-
-/// Whether a command may write, or is an EXEC with such a command.
-fn may_write(
-    command: &Command,
-    args: &Args<'_>,
-    session: &Session,
-    scripts: &ScriptingState,
-    now: Moment,
-) -> bool {
-    let only_reads = |command, args: &Args<'_>, is_queued| {
-        scripts.declares_no_writes(command, args.get(1), is_queued, now)
-    };
-    match command.place {
-        Place::Session(SessionCommand::Exec) => {
-            let queue = session.transaction.iter().flat_map(|it| &it.commands);
-            queue.filter(|it| it.command.is_write()).any(|it| {
-                !matches!(it.command.place, Place::Script(_))
-                    || it.with_args(|args| only_reads(it.command, args, true)) != Ok(true)
-            })
-        }
-        // Without a lease, FCALL waits for one, and is then checked again.
-        Place::Script(_) if command.is_write() => only_reads(command, args, false) == Ok(false),
-        _ => command.is_write(),
     }
 }

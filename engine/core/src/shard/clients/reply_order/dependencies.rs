@@ -8,9 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use piccolo_command::spec::Flags;
-use piccolo_command::{Command, OrderClass, Pipelining};
-use piccolo_resp::Args;
+use piccolo_command::{OrderClass, Pipelining};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
@@ -95,23 +93,6 @@ pub(crate) enum Effect {
     Read,
     Addition,
     Other,
-}
-
-impl Effect {
-    pub(crate) fn of(command: &Command, args: &Args<'_>) -> Self {
-        if only_reads(command) {
-            Self::Read
-        } else if command.pipelining(args).class == OrderClass::Addition {
-            Self::Addition
-        } else {
-            Self::Other
-        }
-    }
-}
-
-/// Whether a command neither changes a value nor publishes. PFCOUNT only writes its cached count.
-pub(crate) fn only_reads(command: &Command) -> bool {
-    !command.is_write() || command.flags.contains(Flags::READONLY)
 }
 
 /// From when an unserved command also fails a deferred one of any class, since each step of a chain

@@ -104,13 +104,14 @@ impl Clients {
 /// become one transaction. No client then finds the key absent, so the DEL releases no lock, and
 /// need not wait.
 fn defer(
-    ShardIo { connections, env: ShardEnv { context, .. }, .. }: &mut ShardIo<'_>,
-    &Invocation { connection_id, command, ref args, .. }: &Invocation<'_>,
+    ShardIo { connections, slots, env: ShardEnv { context, .. }, .. }: &mut ShardIo<'_>,
+    call: &Invocation<'_>,
     request: SlotRequest<'_>,
     pipelining: Pipelining,
     deadlines: Deadlines,
     replaces: bool,
 ) {
+    let connection_id = call.connection_id;
     let session = connections.session(connection_id).filter(|_| replaces);
     let deletion = session.and_then(|it| it.replies.take_last_deletion());
     let reply_seq = connections.reserve_reply(context, connection_id, ReplyState::Deferred, None);
@@ -121,13 +122,14 @@ fn defer(
         None => (kind, body.into_owned().into()),
     };
     let request = SlotRequest { task_part_id, slot, database, kind, is_write, body };
-    session.replies.defer_last(
-        pipelining,
-        request,
-        session.resp3,
-        Effect::of(command, args),
-        deadlines,
-    );
+    let effect = if session.only_reads(call, (&slots.scripts, context.now.moment)) {
+        Effect::Read
+    } else if call.command.pipelining(&call.args).class == OrderClass::Addition {
+        Effect::Addition
+    } else {
+        Effect::Other
+    };
+    session.replies.defer_last(pipelining, request, session.resp3, effect, deadlines);
     if let Some(pending) = session.replies.pending(reply_seq).filter(|_| deletion.is_some()) {
         pending.answers_previous_command = true;
         if session.replies.mark_deferred_due() {
