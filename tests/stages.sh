@@ -9,7 +9,8 @@
 readonly PARTS=13
 
 # Each release that a cluster can be upgraded from, and its commit.
-readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c 0.3.0:5a6d4eb1 0.4.0:4542c11f 0.5.0:c5476e6f)
+readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c 0.3.0:5a6d4eb1 0.4.0:4542c11f 0.5.0:c5476e6f
+  0.6.0:1a19a3cf)
 
 # The default packages and the simulator, which enables no further feature.
 readonly TESTED_PACKAGES=(--workspace --exclude piccolo-bench --exclude piccolo-rust-clients)

@@ -189,6 +189,10 @@ pub const RELEASE_0_6: u64 = 1 << 57;
 #[doc(hidden)]
 pub const CACHE: u64 = 1 << 58;
 
+/// The node has the capabilities that release 0.7.0 adds.
+#[doc(hidden)]
+pub const RELEASE_0_7: u64 = 1 << 59;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -208,6 +212,7 @@ pub const SUPPORTED: u64 = DATABASES
     | RECOVERY_POLLS
     | RELEASE_0_5
     | RELEASE_0_6
+    | RELEASE_0_7
     | RENAMES
     | RESERVED_VOTES
     | ENCRYPTED_GOSSIP

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::features::{RELEASE_0_5, SUPPORTED};
+use crate::features::{CACHE, RELEASE_0_5, RELEASE_0_6, SUPPORTED};
 
 /// What an earlier release can read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,6 +32,11 @@ impl Release {
             version: (0, 5),
             features: Self::OLDEST.features | RELEASE_0_5,
             directory_format: 9,
+        },
+        Self {
+            version: (0, 6),
+            features: Self::OLDEST.features | RELEASE_0_5 | RELEASE_0_6 | CACHE,
+            directory_format: 10,
         },
     ];
 
@@ -86,9 +91,9 @@ mod tests {
 
     #[test]
     fn each_release_is_recognized_by_its_features() {
-        for name in ["0.4.0", "0.5.0", "0.5.0-dev"] {
+        for name in ["0.4.0", "0.5.0", "0.5.0-dev", "0.6.0"] {
             let release = Some(name.parse().unwrap());
-            assert_eq!(Release::kept_by((0, 6), Release::supported_features(release)), release);
+            assert_eq!(Release::kept_by((0, 7), Release::supported_features(release)), release);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! `--cache`: the defaults that it changes, and the flags that it excludes.
 
+use piccolo_schema::features::{CACHE, has};
 use piccolo_store::Policy;
 
 use super::{ConfigError, GivenSettings};
@@ -34,9 +35,9 @@ impl GivenSettings {
                  --evict allkeys-lru",
             ),
             (
-                self.compatible_with.is_some(),
+                self.compatible_with.is_some_and(|release| !has(release.features, CACHE)),
                 "compatible-with",
-                "those releases cannot run a cache: remove one of the flags",
+                "releases before 0.6.0 cannot run a cache: remove one of the flags",
             ),
         ];
         let given = flags.into_iter().filter(|&(is_given, ..)| is_given && self.is_cache());

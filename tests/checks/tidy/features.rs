@@ -13,10 +13,10 @@ const BITS_OF_0_4: u64 = Release::OLDEST.features;
 const STATE_BITS_PER_RELEASE_MAX: usize = 1;
 
 /// The feature bit of the next release. Only this bit keeps something new from all releases.
-const UNRELEASED_BIT: &str = "RELEASE_0_6";
-/// The variants of `ShardMessage` in release 0.5.0.
+const UNRELEASED_BIT: &str = "RELEASE_0_7";
+/// The variants of `ShardMessage` in release 0.6.0.
 const RELEASED_SHARD_MESSAGES: usize = 19;
-/// The files that define what a directory stores, and how many lines did so in release 0.5.0.
+/// The files that define what a directory stores, and how many lines did so in release 0.6.0.
 const RELEASED_STORED_KINDS: [(&str, usize); 10] = [
     ("engine/core/src/register/table.rs", 6),
     ("engine/core/src/users/stored_settings.rs", 2),
@@ -154,7 +154,7 @@ fn each_new_shard_message_needs_a_later_feature() {
 #[test]
 fn a_node_can_stay_compatible_with_the_latest_release() {
     let stages = fs::read_to_string(root().join("tests/stages.sh")).unwrap();
-    let list = stages.lines().find(|it| it.starts_with("readonly RELEASES=")).unwrap();
+    let list = stages.split("readonly RELEASES=").nth(1).unwrap().split(')').next().unwrap();
     let latest = list.rsplit([' ', ':']).nth(1).unwrap();
     let (major, minor) = latest.parse::<Release>().unwrap().version;
     assert_ne!(UNRELEASED_BIT, format!("RELEASE_{major}_{minor}"), "that bit is released");

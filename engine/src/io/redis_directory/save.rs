@@ -46,7 +46,8 @@ impl DumpFile {
         }
         let is_own = directory.is_none() && after_header(&files.dump()).starts_with(FIRST_FIELD);
         let own = is_own.then(|| Some(Dump::find(&files.dump()).ok()??.fingerprint)).flatten();
-        let may_leave_aof = directory.is_some() && config.given.compatible_with.is_none();
+        let may_leave_aof = directory.is_some()
+            && config.given.compatible_with.is_none_or(|release| release.version >= (0, 6));
         Some(Self {
             files,
             directory,
