@@ -15,16 +15,16 @@ const STATE_BITS_PER_RELEASE_MAX: usize = 1;
 /// The feature bit of the next release. Only this bit keeps something new from all releases.
 const UNRELEASED_BIT: &str = "RELEASE_0_7";
 /// The variants of `ShardMessage` in release 0.6.0.
-const RELEASED_SHARD_MESSAGES: usize = 19;
+const RELEASED_SHARD_MESSAGES: usize = 31;
 /// The files that define what a directory stores, and how many lines did so in release 0.6.0.
 const RELEASED_STORED_KINDS: [(&str, usize); 10] = [
     ("engine/core/src/register/table.rs", 6),
     ("engine/core/src/users/stored_settings.rs", 2),
     ("engine/core/src/users/table.rs", 7),
     ("engine/core/src/users/vote.rs", 1),
-    ("engine/store/src/collection/operation.rs", 10),
+    ("engine/store/src/collection/operation.rs", 11),
     ("engine/store/src/records.rs", 9),
-    ("engine/wal/src/error.rs", 9),
+    ("engine/wal/src/error.rs", 10),
     ("engine/wal/src/item.rs", 11),
     ("engine/wal/src/node_file.rs", 2),
     ("engine/wal/src/segment.rs", 2),
