@@ -12,7 +12,7 @@ replicas: 3
 # failed pod. The volumes hold only members, users and settings: docs/operations/cache.md.
 cache: false
 
-# An earlier release, such as 0.5.0, to which the nodes can return: docs/operations/upgrading.md.
+# An earlier release, such as 0.6.0, to which the nodes can return: docs/operations/upgrading.md.
 compatibleWith: ""
 
 # Flags of `piccolo serve`, without the dashes: docs/reference/configuration.md.

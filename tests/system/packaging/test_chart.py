@@ -15,7 +15,7 @@ from tests.harness.project import PICCOLO, ROOT, RUST_VERSION, TARGET, VERSION
 
 HELM = TARGET / "tools/helm/bin/helm"
 CHART = ROOT / "deploy/helm/piccolo"
-RELEASES = ["0.4.0", "0.5.0"]
+RELEASES = ["0.4.0", "0.5.0", "0.6.0"]
 BACKUP = "backup.location=s3://bucket/db/,backup.existingSecret=s3"
 MONITORING = "monitoring.serviceMonitor=true,monitoring.rules=true,monitoring.dashboards=true"
 SECURED = "tls.enabled=true,users.shop=~shop:* +@all -@dangerous,networkPolicy.enabled=true"
@@ -50,6 +50,11 @@ def test_the_compatible_release_becomes_a_variable(release: str) -> None:
     variable = json.dumps({"name": "PICCOLO_COMPATIBLE_WITH", "value": release})
     assert variable in json.dumps(render(f"compatibleWith={release}"))
     assert "COMPATIBLE" not in json.dumps(render())
+
+
+def test_a_cache_can_stay_compatible_with_0_6_0() -> None:
+    objects = json.dumps(render("cache=true,compatibleWith=0.6.0"))
+    assert "--cache" in objects and "PICCOLO_COMPATIBLE_WITH" in objects
 
 
 def test_the_container_files_have_the_versions_of_the_project() -> None:

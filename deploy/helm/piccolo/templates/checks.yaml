@@ -36,8 +36,8 @@
 {{- if .Values.settings.sync }}
 {{- fail "a cache keeps no keys on disk: remove settings.sync" }}
 {{- end }}
-{{- if .Values.compatibleWith }}
-{{- fail "earlier releases cannot run a cache: remove compatibleWith" }}
+{{- if has .Values.compatibleWith (list "0.4.0" "0.5.0") }}
+{{- fail "releases before 0.6.0 cannot run a cache: remove compatibleWith" }}
 {{- end }}
 {{- if .Values.localReads }}
 {{- fail "a cache has no followers that could serve reads: remove localReads" }}
