@@ -9,6 +9,9 @@
 //! The fixture of 0.5.0 adds documents, Bloom filters, large collections, a trimmed stream and more
 //! settings. Its recording has two gaps, and the users and settings only as changes. Each line of
 //! `replies.tsv` has a command and the release's reply.
+//!
+//! The fixture of 0.6.0 has keys of its own, with metadata, patches, range removals in sorted sets
+//! and a large value that has moved between slots.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +20,7 @@ use std::process::Command;
 use crate::backup::restore;
 use crate::collections::models::call_line;
 use crate::harness::process::{piccolo, run_ok, unpack_fixture};
-use crate::harness::{Client, Node, Process, Reply, ports};
+use crate::harness::{Client, Cluster, Node, Process, Reply, ports};
 use crate::outage::{started_with, wait_until_served};
 
 const RECORDING_END: &str = "2027-01-01T03:15:58.605Z";
@@ -84,16 +87,74 @@ fn the_backup_and_the_recording_of_0_5_0_are_restored_whole() {
 #[test]
 #[ignore = "needs tar"]
 fn the_directory_of_a_redis_server_of_0_5_0_opens_whole() {
-    let (fixture, port) = (unpack_fixture("release-0.5.0-redis-server"), ports::free());
+    assert_redis_server_opens(&unpack_fixture("release-0.5.0-redis-server"));
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_directories_of_0_6_0_open_whole_and_stay_compatible() {
+    let fixture = unpack_fixture("release-0.6.0");
+    let cluster = started_with(&["n0", "n1", "n2"], &["--compatible-with=0.6.0"], fixture);
+    for node in &cluster.nodes {
+        assert_replies_as_released(&mut node.connect(), &cluster.folder);
+    }
+    assert_has_users(cluster.nodes[2].connect());
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_backup_and_the_recording_of_0_6_0_are_restored_whole() {
+    let fixture = unpack_fixture("release-0.6.0");
+    for (name, flags) in [("backup", &[][..]), ("recording/", &["--until", "latest"])] {
+        let node = Node::start_single("released-backup", &[]);
+        let mut restore = restore(&fixture.join(name), node.client);
+        run_ok(restore.args(["--users", "--settings"]).args(flags));
+        assert_replies_as_released(&mut node.connect(), &fixture);
+        assert_has_users(node.connect());
+    }
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_members_directories_of_a_cache_of_0_6_0_open_and_stay_compatible() {
+    let fixture = unpack_fixture("release-0.6.0-cache");
+    let nodes = ["n0", "n1", "n2"].map(|name| Node::new(name, &fixture));
+    let seeds = nodes.each_ref().map(|node| node.peer.to_string()).join(",");
+    let nodes = nodes.map(|node| {
+        let directory = format!("--members-dir={}", fixture.join(&node.name).display());
+        node.flags(["--cache", "--compatible-with=0.6.0", "--join", &seeds, &directory])
+    });
+    let mut cluster = Cluster { nodes: nodes.into(), folder: fixture };
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.settle();
+    for node in &cluster.nodes {
+        assert_replies_as_released(&mut node.connect(), &cluster.folder);
+    }
+    assert_has_users(cluster.nodes[0].connect());
+}
+
+/// Both servers saved a key, deleted it, and wrote each type. One was killed in read-only mode. The
+/// other stopped with a final save, which left `appendonly.aof`.
+#[test]
+#[ignore = "needs tar"]
+fn the_directories_of_a_redis_server_of_0_6_0_open_whole() {
+    let fixture = unpack_fixture("release-0.6.0-redis-server");
+    assert_redis_server_opens(&fixture.join("killed"));
+    assert_redis_server_opens(&fixture.join("stopped"));
+}
+
+fn assert_redis_server_opens(fixture: &Path) {
+    let port = ports::free();
     let mut command = Command::new(piccolo());
     command.args(["redis-server", "redis.conf", "--bind", "127.0.0.1", "--port"]);
-    command.arg(port.to_string()).current_dir(&fixture);
-    let process = Process::start("server", command, &fixture);
+    command.arg(port.to_string()).current_dir(fixture);
+    let process = Process::start("server", command, fixture);
     process.wait_for_output("Ready to accept connections");
     let mut client = Client::connect(([127, 0, 0, 1], port).into());
     assert!(call_line(&mut client, "GET string").text().contains("NOAUTH"));
     assert_eq!(call_line(&mut client, "AUTH password"), Reply::ok());
-    assert_replies_as_released(&mut client, &fixture);
+    assert_replies_as_released(&mut client, fixture);
+    assert_eq!(call_line(&mut client, "CONFIG SET read-only no"), Reply::ok());
     assert_has_users(client);
 }
 
@@ -102,6 +163,7 @@ fn the_directory_of_a_redis_server_of_0_5_0_opens_whole() {
 fn the_flush_in_each_recording_is_listed_and_undone() {
     assert_flush_is_undone("release-0.4.0");
     assert_flush_is_undone("release-0.5.0");
+    assert_flush_is_undone("release-0.6.0");
 }
 
 fn assert_flush_is_undone(fixture: &str) {
