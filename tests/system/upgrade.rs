@@ -42,6 +42,7 @@ enum Release {
     /// Has no documents, Bloom filters or local reads.
     V0_4,
     V0_5,
+    V0_6,
 }
 
 /// Upgrades the nodes one by one, and downgrades and upgrades one of them again. One node crashes
@@ -370,8 +371,9 @@ fn release() -> Release {
         Ok("0.3.0") => Release::V0_3,
         Ok("0.4.0") => Release::V0_4,
         Ok("0.5.0") => Release::V0_5,
+        Ok("0.6.0") => Release::V0_6,
         other => {
-            panic!("PICCOLO_RELEASED_VERSION must be a release from 0.1.0 to 0.5.0: {other:?}")
+            panic!("PICCOLO_RELEASED_VERSION must be a release from 0.1.0 to 0.6.0: {other:?}")
         }
     }
 }

@@ -2,7 +2,8 @@
 
 loadgen verifies registers, counters and transfers throughout. Users and settings change while all
 nodes are upgraded. In the end, the nodes are upgraded without the flag. Release 0.4.0 then returns
-to, and joins, a cluster that has documents and Bloom filters.
+to, and joins, a cluster that has documents and Bloom filters. From 0.6.0 on, a cache is upgraded
+and downgraded too.
 
   python3 -m tests.system.load.downgrade RELEASED_PICCOLO VERSION
 """
@@ -70,8 +71,8 @@ def upgrade_and_return(nodes: Sequence[Node], released: str, version: str, check
     checks.holds("a user is added", until(PATIENCE, lambda: "shop" in call(nodes[1], "ACL USERS")))
     admin(first, "config", "set", "slowlog-max-len", "77")
     first.command.pop()
-    # 0.5.0 refuses its own version in the variable.
-    program = [released] if version == "0.5.0" else [*variables, released]
+    # Later releases refuse their own version in the variable.
+    program = [*variables, released] if version == "0.4.0" else [released]
     for at in range(len(nodes)):
         restart(nodes, at, program, crashes=at == 1)
     if version != "0.4.0":
@@ -80,6 +81,17 @@ def upgrade_and_return(nodes: Sequence[Node], released: str, version: str, check
         checks.holds(f"{node.name} has the user", "shop" in call(node, "ACL USERS"))
         setting = call(node, "CONFIG GET slowlog-max-len")
         checks.holds(f"{node.name} has the setting", "77" in setting)
+
+
+def check_cache(released: str, version: str, checks: Checks) -> None:
+    with cluster(released, 3, ["--shards=1", "--cache", "--max-memory=64m"]) as nodes:
+        upgraded = ["env", f"PICCOLO_COMPATIBLE_WITH={version}", str(PICCOLO)]
+        for step, program in (("upgrade", upgraded), ("downgrade", [released])):
+            for at, node in enumerate(nodes):
+                restart(nodes, at, program)
+                call(node, f"SET key {step}{at}")
+                is_read = all(f"{step}{at}" in call(it, "GET key") for it in nodes)
+                checks.holds(f"the cache serves after the {step} of {node.name}", is_read)
 
 
 def check_directory_format(released: str, checks: Checks) -> None:
@@ -126,6 +138,8 @@ def main() -> None:
             check_directory_format(args.released, checks)
         logs = "".join(node.log.read_text() for node in nodes)
         checks.holds("nothing is lost", "DATA LOST" not in logs and "cannot be read" not in logs)
+    if args.version not in ("0.4.0", "0.5.0"):
+        check_cache(args.released, args.version, checks)
     checks.end()
 
 

@@ -1,4 +1,4 @@
-"""Edits and renames equal their models while 0.5.0 is replaced node by node. Needs root."""
+"""Edits and renames equal their models while a release is replaced node by node. Needs root."""
 
 import contextlib
 import os

@@ -29,6 +29,13 @@ def test_metadata_that_is_no_header_is_kept_but_not_sent(node: Node, rest: Gatew
     assert redis.call("PICCOLO.GETMETA", "k") == metadata
 
 
+def test_a_cluster_that_is_compatible_with_0_6_has_both_commands() -> None:
+    with cluster(1, "--compatible-with=0.6.0") as (node,):
+        redis = node.connect()
+        redis.call("PICCOLO.SETWITHMETA", "k", "v", "a/b")
+        assert redis.call("PICCOLO.GETMETA", "k") == b"a/b"
+
+
 def test_a_cluster_that_is_compatible_with_0_5_refuses_both_commands() -> None:
     with cluster(1, "--compatible-with=0.5.0") as (node,):
         redis = node.connect()

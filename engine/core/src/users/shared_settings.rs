@@ -133,7 +133,7 @@ impl SharedSettings {
         if refuses_writes && lock(&self.state).forbids_read_only {
             return Err(
                 "a member would ignore read-only: upgrade every member to 0.6.0 or later, \
-                        and remove --compatible-with"
+                        and remove an older --compatible-with"
                     .into(),
             );
         }

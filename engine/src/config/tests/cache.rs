@@ -13,6 +13,7 @@ fn a_cache_has_one_replica_and_evicts_unless_told_otherwise() {
     for (flags, is_cache, policy) in [
         ("--cache --members-dir d", true, Policy::AllLru),
         (&format!("--config {}", file.0.display()), true, Policy::AllLru),
+        ("--cache --compatible-with 0.6.0", true, Policy::AllLru),
         ("--cache --evict volatile-ttl", true, Policy::VolatileTtl),
         ("--replicas 1", false, Policy::Refuse),
     ] {

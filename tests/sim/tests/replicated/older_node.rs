@@ -2,8 +2,8 @@
 
 use piccolo_core::node::Persistence;
 use piccolo_schema::features::{
-    ANNOUNCEMENTS, CLIENT_LISTS, HELD_KEYS, ORDERED_MESSAGES, RELEASE_0_5, RELEASE_0_6, SUPPORTED,
-    TRANSACTION_BATCHES, TRANSACTION_TIME,
+    ANNOUNCEMENTS, CLIENT_LISTS, HELD_KEYS, ORDERED_MESSAGES, RELEASE_0_5, RELEASE_0_6,
+    RELEASE_0_7, SUPPORTED, TRANSACTION_BATCHES, TRANSACTION_TIME,
 };
 use piccolo_schema::release::Release;
 use piccolo_sim::client::Expected;
@@ -36,7 +36,8 @@ fn an_older_node_gets_no_request_that_it_cannot_read() {
         | TRANSACTION_BATCHES
         | TRANSACTION_TIME
         | RELEASE_0_5;
-    for unknown_features in [RELEASE_0_6, RELEASE_0_6 | earlier] {
+    let since_0_6 = RELEASE_0_6 | RELEASE_0_7;
+    for unknown_features in [RELEASE_0_7, since_0_6, since_0_6 | earlier] {
         let mut world = World::with_replicas(0, &[1; 3], 3);
         world.hosts[0].unknown_features = unknown_features;
         start_all(&mut world, 3);
