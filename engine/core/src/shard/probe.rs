@@ -147,6 +147,7 @@ impl<'a> Probe<'a> {
             ("a hold", standing.is_some_and(|it| !it.waiters.held_keys.is_empty())),
             ("a waiter", standing.is_some_and(|it| !it.waiters.is_empty())),
             ("a request of a round", standing.is_some_and(|it| !it.rounds.is_empty())),
+            ("a client that has gone", self.clients.connections.iter().any(|it| it.eof_received)),
             ("a group commit", gauges.hot_slots.get() > 0),
             ("a coordinator", gauges.forwarded.get() + gauges.unfinished.get() > 0),
         ];

@@ -3,6 +3,7 @@
 mod blocking;
 mod databases;
 mod dump;
+mod end_of_input;
 mod field_expiry;
 mod functions;
 mod gathering;

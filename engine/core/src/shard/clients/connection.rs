@@ -79,7 +79,7 @@ impl Connection {
 
     /// Whether its next command would execute on arrival: it is not paused, and the client reads
     /// its replies.
-    pub(super) fn accepts_commands(&self) -> bool {
+    pub(crate) fn accepts_commands(&self) -> bool {
         self.session.pause == Pause::No && !self.outbox.is_full()
     }
 
@@ -112,7 +112,8 @@ impl Connection {
     }
 
     /// Whether it can be closed: it is closing or has sent EOF, has nothing more to execute, and
-    /// its last reply is sent.
+    /// its last reply is sent. The caller asks after each write, even an empty one, so whatever
+    /// changes a part of this condition must mark the connection dirty.
     #[inline]
     pub(super) fn is_finished(&self) -> bool {
         (self.is_closing || self.eof_received && !self.is_in_ready_queue)
@@ -359,7 +360,12 @@ impl Connections {
     /// `None` if none is ready, or that one has closed since.
     #[inline]
     pub(crate) fn pop_ready(&mut self) -> Option<&mut Connection> {
-        let connection = self.table.get_mut(self.ready.pop_front()?)?;
+        let connection_id = self.ready.pop_front()?;
+        if self.table.get(connection_id)?.eof_received {
+            // It is finished after this turn if its input holds no whole command.
+            self.table.mark_dirty(connection_id);
+        }
+        let connection = self.table.get_mut(connection_id)?;
         connection.is_in_ready_queue = false;
         connection.turn_output_limit =
             connection.outbox.bytes.len() + CONNECTION_TURN_REPLY_BYTES_MAX;

@@ -115,8 +115,11 @@ impl BusyResponder {
             batch.connection_end_indices.clear();
         }
         shard.command_batch = Some(batch);
+        let has_run_all = is_script_running(shard);
         if let Some(connection) = shard.clients.connections.get_mut(client) {
-            connection.is_closing |= connection.eof_received && connection.inbox.len() == 0;
+            let has_no_command =
+                connection.inbox.len() == 0 || has_run_all && connection.accepts_commands();
+            connection.is_closing |= connection.eof_received && has_no_command;
             // The real shard discards what it has parsed for a paused client, and parses again.
             connection.session.pause = Pause::UntilAnswered;
         }
