@@ -6,13 +6,15 @@
 //! new mapping costs only the pages written to, and is returned to the kernel soon after it is
 //! freed.
 //!
-//! Entries that would fill a size class of mimalloc badly are in slabs instead.
+//! Entries that would fill a size class of mimalloc badly are in slabs instead. Freed blocks of its
+//! largest classes are first kept for reuse, and then returned to the kernel.
 #![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
 
 mod entries;
 mod size_class;
 mod slab_pool;
 mod slabs;
+mod spare_blocks;
 mod spares;
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -24,17 +26,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use mimalloc::MiMalloc;
 use piccolo_os::memory;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
+use rustix::param::page_size;
 
 pub(crate) use entries::EntryLayout;
 pub use slab_pool::populate_spare_slab;
+use spare_blocks::{SpareBlocks, cached_block_bytes};
 use spares::{Mapping, SpareMappings};
 
 /// Allocations of at least this size get their own mapping: from four huge pages on, they are
 /// faster to fill and free than small pages. 64 MiB take 22 ms instead of 74 ms.
 const MMAP_THRESHOLD_BYTES: usize = 8 << 20;
 
-/// While memory is short, a freed allocation of at least this size is returned to the kernel.
-const DISCARDED_BYTES_MIN: usize = 512 << 10;
+/// Smaller allocations are left to mimalloc alone.
+const LARGE_BYTES_MIN: usize = spare_blocks::BLOCK_BYTES_MIN;
 
 /// The alignment of every mapping: the smallest page size.
 const MMAP_ALIGNMENT_BYTES: usize = 4096;
@@ -62,6 +66,8 @@ unsafe extern "C" {
     // Part of mimalloc, but not exposed by its crate.
     safe fn mi_malloc(bytes: usize) -> *mut c_void;
     safe fn mi_zalloc(bytes: usize) -> *mut c_void;
+    fn mi_free(start: *mut c_void);
+    fn mi_usable_size(start: *const c_void) -> usize;
     safe fn mi_collect(force: bool);
     safe fn mi_option_set(option: c_int, value: c_long);
     #[cfg(test)]
@@ -95,6 +101,7 @@ pub fn extend_purge_delay() {
 pub fn release_free_memory() {
     slabs::return_empty_slabs();
     slab_pool::release(usize::MAX);
+    free_spare_blocks(SpareBlocks::make_all_old);
     mi_collect(true);
 }
 
@@ -103,6 +110,7 @@ pub fn release_free_memory() {
 pub fn set_memory_short(is_short: bool) {
     IS_MEMORY_SHORT.store(is_short, Relaxed);
     if is_short {
+        free_spare_blocks(SpareBlocks::make_all_old);
         for Mapping { address, bytes } in
             std::iter::from_fn(|| lock_spare_mappings().take_best_fit(0))
         {
@@ -112,10 +120,11 @@ pub fn set_memory_short(is_short: bool) {
     }
 }
 
-/// Unmaps spare mappings that were not reused in time, and returns some empty slabs to the kernel.
-/// Call several times a second.
+/// Returns some empty slabs to the kernel, and the spare blocks and mappings that were not reused in
+/// time. Call several times a second.
 pub fn age_spares() {
     slab_pool::release(RELEASED_SLABS_PER_CALL_MAX);
+    free_spare_blocks(SpareBlocks::age);
     let old = lock_spare_mappings().age();
     for Mapping { address, bytes } in old.into_iter().flatten() {
         // SAFETY: a spare is a mapping of that length, and removing it gives exclusive ownership.
@@ -127,6 +136,21 @@ pub fn age_spares() {
 fn lock_spare_mappings() -> MutexGuard<'static, SpareMappings> {
     static SPARES: Mutex<SpareMappings> = Mutex::new(SpareMappings::NONE);
     SPARES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Locks the process-wide cache of freed blocks that are kept for reuse.
+fn lock_spare_blocks() -> MutexGuard<'static, SpareBlocks> {
+    static SPARES: Mutex<SpareBlocks> = Mutex::new(SpareBlocks::new());
+    SPARES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Frees the spare blocks that `age` makes old. The lock is not held during a system call.
+fn free_spare_blocks(age: fn(&mut SpareBlocks)) {
+    age(&mut lock_spare_blocks());
+    for (address, bytes) in std::iter::from_fn(|| lock_spare_blocks().take_old()) {
+        // SAFETY: a spare is a block of that length, and taking it gives exclusive ownership.
+        unsafe { discard_and_free(ptr::with_exposed_provenance_mut(address), bytes) };
+    }
 }
 
 /// Whether an allocation is worth moving for defragmentation: its page is mostly empty, and new
@@ -153,6 +177,11 @@ pub fn is_sparse(start: *const u8) -> bool {
 /// ignored.
 fn needs_own_mmap(bytes: usize, layout: Layout) -> bool {
     bytes >= MMAP_THRESHOLD_BYTES && layout.align() <= MMAP_ALIGNMENT_BYTES
+}
+
+/// The size of the block for `bytes`, if such blocks are cached. The size in `layout` is ignored.
+fn spare_block_bytes(bytes: usize, layout: Layout) -> Option<usize> {
+    cached_block_bytes(bytes).filter(|_| layout.align() <= MIMALLOC_ALIGNMENT_BYTES)
 }
 
 /// The size of the mapping for an allocation of `bytes`.
@@ -201,8 +230,9 @@ fn map(bytes: usize) -> *mut u8 {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if needs_own_mmap(layout.size(), layout) {
-            return reuse_or_map(layout.size());
+        if layout.size() >= LARGE_BYTES_MIN {
+            // SAFETY: same contract.
+            return unsafe { alloc_large(layout) };
         }
         if layout.align() <= MIMALLOC_ALIGNMENT_BYTES {
             return mi_malloc(layout.size()).cast();
@@ -213,8 +243,9 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        if needs_own_mmap(layout.size(), layout) {
-            return map(layout.size());
+        if layout.size() >= LARGE_BYTES_MIN {
+            // SAFETY: same contract.
+            return unsafe { alloc_large_zeroed(layout) };
         }
         if layout.align() <= MIMALLOC_ALIGNMENT_BYTES {
             return mi_zalloc(layout.size()).cast();
@@ -225,7 +256,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
-        if layout.size() >= DISCARDED_BYTES_MIN {
+        if layout.size() >= LARGE_BYTES_MIN {
             // SAFETY: same contract.
             unsafe { dealloc_large(start, layout) }
         } else {
@@ -236,19 +267,36 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn realloc(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        match (needs_own_mmap(layout.size(), layout), needs_own_mmap(bytes, layout)) {
-            // SAFETY: as above; it came from mimalloc, with the same layout.
-            (false, false) => unsafe { MiMalloc.realloc(start, layout, bytes) },
-            // SAFETY: it came from `map` with the same layout.
-            (true, true) => unsafe { remap(start.cast(), layout.size(), bytes) },
+        if layout.size().max(bytes) >= LARGE_BYTES_MIN {
             // SAFETY: same contract.
-            _ => unsafe { self.realloc_by_copy(start, layout, bytes) },
+            return unsafe { self.realloc_large(start, layout, bytes) };
         }
+        // SAFETY: as above; it came from mimalloc, with the same layout.
+        unsafe { MiMalloc.realloc(start, layout, bytes) }
     }
 }
 
 impl Allocator {
-    /// Reallocates by copying, between mimalloc and a mapping of its own, in either direction.
+    /// Reallocates from or to at least [`LARGE_BYTES_MIN`].
+    ///
+    /// # Safety
+    ///
+    /// As for [`GlobalAlloc::realloc`].
+    #[cold]
+    unsafe fn realloc_large(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        let place = |bytes| (needs_own_mmap(bytes, layout), spare_block_bytes(bytes, layout));
+        match (place(layout.size()), place(bytes)) {
+            // SAFETY: same contract; it came from mimalloc, with the same layout.
+            ((false, None), (false, None)) => unsafe { MiMalloc.realloc(start, layout, bytes) },
+            // SAFETY: it came from `map` with the same layout.
+            ((true, _), (true, _)) => unsafe { remap(start.cast(), layout.size(), bytes) },
+            ((_, Some(old_block)), (_, Some(new_block))) if old_block == new_block => start,
+            // SAFETY: same contract.
+            _ => unsafe { self.realloc_by_copy(start, layout, bytes) },
+        }
+    }
+
+    /// Reallocates by copying, from or to a cached block or a mapping of its own.
     ///
     /// # Safety
     ///
@@ -270,25 +318,123 @@ impl Allocator {
     }
 }
 
-/// Frees an allocation of at least [`DISCARDED_BYTES_MIN`].
+/// Allocates at least [`LARGE_BYTES_MIN`].
+///
+/// # Safety
+///
+/// As for [`GlobalAlloc::alloc`].
+#[cold]
+unsafe fn alloc_large(layout: Layout) -> *mut u8 {
+    if let Some(bytes) = spare_block_bytes(layout.size(), layout) {
+        let spare = lock_spare_blocks().take(bytes);
+        spare.map_or_else(
+            || allocate_trimmed(mi_malloc, bytes, layout),
+            ptr::with_exposed_provenance_mut,
+        )
+    } else if needs_own_mmap(layout.size(), layout) {
+        reuse_or_map(layout.size())
+    } else if layout.align() <= MIMALLOC_ALIGNMENT_BYTES {
+        allocate_trimmed(mi_malloc, layout.size(), layout)
+    } else {
+        // SAFETY: same contract.
+        unsafe { MiMalloc.alloc(layout) }
+    }
+}
+
+/// As [`alloc_large`], with zeroed memory.
+///
+/// # Safety
+///
+/// As for [`GlobalAlloc::alloc_zeroed`].
+#[cold]
+unsafe fn alloc_large_zeroed(layout: Layout) -> *mut u8 {
+    if let Some(bytes) = spare_block_bytes(layout.size(), layout) {
+        let Some(address) = lock_spare_blocks().take(bytes) else {
+            return allocate_trimmed(mi_zalloc, bytes, layout);
+        };
+        let start = ptr::with_exposed_provenance_mut::<u8>(address);
+        // SAFETY: a spare has at least this size, and taking it gives exclusive ownership.
+        unsafe { start.write_bytes(0, layout.size()) };
+        start
+    } else if needs_own_mmap(layout.size(), layout) {
+        map(layout.size())
+    } else if layout.align() <= MIMALLOC_ALIGNMENT_BYTES {
+        allocate_trimmed(mi_zalloc, layout.size(), layout)
+    } else {
+        // SAFETY: same contract.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+}
+
+/// Allocates a block of at least `bytes`, which covers `layout`. A block can be a quarter too long,
+/// and resident from an earlier use, so a long unused end is returned to the kernel.
+fn allocate_trimmed(
+    allocate: extern "C" fn(usize) -> *mut c_void,
+    bytes: usize,
+    layout: Layout,
+) -> *mut u8 {
+    let start = allocate(bytes);
+    // SAFETY: the block is mimalloc's, or null, whose size is 0.
+    let unused = unsafe { mi_usable_size(start) }.saturating_sub(layout.size());
+    if unused > layout.size() / 8 {
+        // SAFETY: this range is the end of the new block, beyond the layout.
+        unsafe { discard_pages(start.cast::<u8>().add(layout.size()), unused) };
+    }
+    start.cast()
+}
+
+/// Frees an allocation of at least [`LARGE_BYTES_MIN`]. While memory is short, it is returned to
+/// the kernel at once.
 ///
 /// # Safety
 ///
 /// As for [`GlobalAlloc::dealloc`].
 #[cold]
 unsafe fn dealloc_large(start: *mut u8, layout: Layout) {
-    if needs_own_mmap(layout.size(), layout) {
+    let is_short = IS_MEMORY_SHORT.load(Relaxed);
+    if let Some(bytes) = spare_block_bytes(layout.size(), layout) {
+        if is_short || !lock_spare_blocks().try_insert(start.expose_provenance(), bytes) {
+            // SAFETY: it is mimalloc's block of this size, and the caller no longer uses it.
+            unsafe { discard_and_free(start, bytes) };
+        }
+    } else if needs_own_mmap(layout.size(), layout) {
         // SAFETY: it came from `map` with the same layout, and the caller no longer uses it.
-        return unsafe { keep_spare_or_unmap(start.cast(), layout.size()) };
+        unsafe { keep_spare_or_unmap(start.cast(), layout.size()) };
+    } else if is_short {
+        // SAFETY: it came from mimalloc with this size, and the caller no longer uses it.
+        unsafe { discard_and_free(start, layout.size()) };
+    } else {
+        // SAFETY: it came from mimalloc, with the same layout.
+        unsafe { MiMalloc.dealloc(start, layout) };
     }
-    if IS_MEMORY_SHORT.load(Relaxed) {
-        let skipped = start.addr().next_multiple_of(OS_PAGE_BYTES_MAX) - start.addr();
-        let bytes = (layout.size() - skipped) / OS_PAGE_BYTES_MAX * OS_PAGE_BYTES_MAX;
-        // SAFETY: these whole pages lie within the allocation, whose contents are no longer needed.
-        unsafe { memory::discard(start.add(skipped).cast(), bytes) };
+}
+
+/// Returns a block's pages to the kernel, and the block to mimalloc.
+///
+/// # Safety
+///
+/// `start` came from mimalloc with at least this size, and is not used again.
+#[cold]
+unsafe fn discard_and_free(start: *mut u8, bytes: usize) {
+    // SAFETY: same contract.
+    unsafe {
+        discard_pages(start, bytes);
+        mi_free(start.cast());
     }
-    // SAFETY: it came from mimalloc, with the same layout.
-    unsafe { MiMalloc.dealloc(start, layout) }
+}
+
+/// Returns the whole pages within a range to the kernel.
+///
+/// # Safety
+///
+/// The caller owns the range, and no longer needs its contents.
+unsafe fn discard_pages(start: *mut u8, bytes: usize) {
+    let skipped = start.addr().next_multiple_of(page_size()) - start.addr();
+    let discarded = bytes.saturating_sub(skipped) / page_size() * page_size();
+    if discarded > 0 {
+        // SAFETY: these pages lie within the range.
+        unsafe { memory::discard(start.add(skipped).cast(), discarded) };
+    }
 }
 
 /// Keeps a freed mapping as a spare, or unmaps it.
@@ -465,9 +611,6 @@ mod tests {
 
     #[test]
     fn an_array_of_words_that_fills_a_size_class_is_not_padded() {
-        unsafe extern "C" {
-            fn mi_usable_size(start: *const c_void) -> usize;
-        }
         for (bytes, zeroed) in [(768, true), (1536, false), (32 << 10, true)] {
             let allocation = Allocation::new(bytes, 1, zeroed);
             // SAFETY: the allocation is live, and mimalloc's.
@@ -475,11 +618,38 @@ mod tests {
         }
     }
 
+    /// Whether the page at this address is resident (source: Linux, `pagemap.rst`).
+    #[cfg(target_os = "linux")]
+    fn is_resident(address: usize) -> bool {
+        use std::os::unix::fs::FileExt;
+        let (map, mut entry) = (std::fs::File::open("/proc/self/pagemap").unwrap(), [0; 8]);
+        map.read_exact_at(&mut entry, (address / page_size() * 8) as u64).unwrap();
+        u64::from_ne_bytes(entry) >> 63 == 1
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn freed_blocks_do_not_stay_resident_beside_a_live_one() {
+        for bytes in [90_000, 200_000, 450_000].into_iter().filter(|it| *it > 2 * page_size()) {
+            let mut all: Vec<_> = (0..64).map(|_| Allocation::new(bytes, 1, false)).collect();
+            let freed: Vec<_> = (0..8)
+                .flat_map(|index| all.drain(index + 1..index + 8).collect::<Vec<_>>())
+                .map(|allocation| allocation.start.addr() + bytes / 2)
+                .collect();
+            release_free_memory();
+            // Other tests may reuse a few.
+            let resident = freed.iter().filter(|address| is_resident(**address)).count();
+            assert!(resident < freed.len() / 2, "{resident} blocks of {bytes} bytes");
+            all.iter().for_each(Allocation::check);
+        }
+    }
+
     fn bytes() -> impl Strategy<Value = usize> {
         let large = MMAP_THRESHOLD_BYTES;
         prop_oneof![
             1_usize..10_000,
-            DISCARDED_BYTES_MIN..2 * DISCARDED_BYTES_MIN,
+            LARGE_BYTES_MIN - 5_000..2 * LARGE_BYTES_MIN,
+            LARGE_BYTES_MIN..1 << 20,
             large - 5_000..large + 5_000,
             large..3 * large
         ]

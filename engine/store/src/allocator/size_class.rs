@@ -13,8 +13,12 @@ pub(super) const CLASSES_MAX: usize = 144;
 /// Block sizes are multiples of this.
 const STEP_BYTES: usize = 4;
 
+/// The class for a value of 16 KiB with its key, which mimalloc would round up to 20 KiB. Three
+/// blocks fill 52 KiB, and the rest of their slab is not resident.
+const LARGEST_BLOCK_BYTES: usize = (52 << 10) / 3 / 16 * 16;
+
 /// From here on, a slab holds too few blocks to fit them better than mimalloc.
-const BLOCK_BYTES_LIMIT: usize = SLAB_BYTES / 4;
+const BLOCK_BYTES_LIMIT: usize = LARGEST_BLOCK_BYTES + STEP_BYTES;
 
 /// By size in steps, rounded up.
 static CLASSES: [Option<SizeClass>; BLOCK_BYTES_LIMIT / STEP_BYTES] = classes();
@@ -31,6 +35,11 @@ impl SizeClass {
     #[inline]
     pub(super) fn of(bytes: usize) -> Option<Self> {
         *CLASSES.get(bytes.div_ceil(STEP_BYTES))?
+    }
+
+    /// The bytes at the end of a slab that no block uses.
+    pub(super) fn unused_bytes(self) -> usize {
+        SLAB_BYTES % usize::from(self.block_bytes.get())
     }
 }
 
@@ -58,12 +67,15 @@ const fn slab_block_bytes(bytes: usize) -> usize {
         129..=256 => 8,
         _ => 16,
     };
+    if bytes > SLAB_BYTES / 4 {
+        return LARGEST_BLOCK_BYTES;
+    }
     let blocks = SLAB_BYTES / bytes.next_multiple_of(step);
     SLAB_BYTES / blocks / step * step
 }
 
 /// mimalloc has four classes per doubling, at least 16 bytes apart.
-const fn mimalloc_block_bytes(bytes: usize) -> usize {
+pub(super) const fn mimalloc_block_bytes(bytes: usize) -> usize {
     bytes.next_multiple_of(match bytes {
         ..=8 => 8,
         9..=128 => 16,
@@ -85,6 +97,14 @@ mod tests {
                 assert!((bytes..mi_good_size(bytes)).contains(&block_bytes.get().into()));
                 assert_eq!(*sizes[usize::from(index)].get_or_insert(block_bytes), block_bytes);
             }
+        }
+    }
+
+    #[test]
+    fn rounding_adds_less_than_a_fifth_just_above_16_kib() {
+        for bytes in 16 << 10..20 << 10 {
+            let block = SizeClass::of(bytes).map(|class| class.block_bytes.get().into());
+            assert!(block.unwrap_or(mi_good_size(bytes)) < bytes + bytes / 5, "{bytes}");
         }
     }
 

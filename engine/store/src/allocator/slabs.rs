@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::size_class::{CLASSES_MAX, SLAB_BYTES, SizeClass};
-use super::{SPARSE_PAGE_USED_PERCENT_LIMIT, slab_pool};
+use super::{SPARSE_PAGE_USED_PERCENT_LIMIT, discard_pages, slab_pool};
 
 /// Further threads share the arenas.
 const ARENA_COUNT: usize = 256;
@@ -119,7 +119,13 @@ impl Arena {
     fn new_slab(&'static self, class: SizeClass) -> Option<&'static Slab> {
         let index = usize::from(class.index);
         let is_growing = self.newest_class.swap(index, Relaxed) == index;
-        let start = slab_pool::take(is_growing)?.as_ptr();
+        let unused = class.unused_bytes();
+        let has_long_end = unused > SLAB_BYTES / 8;
+        let start = slab_pool::take(is_growing && !has_long_end)?.as_ptr();
+        if has_long_end {
+            // SAFETY: this is the end of a slab that was just taken, and no block reaches it.
+            unsafe { discard_pages(start.add(SLAB_BYTES - unused), unused) };
+        }
         // SAFETY: the slab is from the pool.
         let slab = unsafe { slab_of(start) };
         slab.arena.set(Some(self));
@@ -191,7 +197,7 @@ struct Slab {
     first_free: Cell<u16>,
     /// In blocks.
     used: Cell<u16>,
-    /// In blocks; at least four.
+    /// In blocks; at least three.
     capacity: Cell<u16>,
     class_index: Cell<u8>,
 }
