@@ -29,8 +29,9 @@ pub struct ClockHand {
     bucket_scratch: Vec<usize>,
     /// Entries with a later version are *recent*.
     recent_after: Option<Version>,
-    /// Of the evictable entries passed in this round: the recent ones minus the others.
-    recent_surplus: isize,
+    /// The evictable entries passed in this round: the recent ones, and the others.
+    recent_count: usize,
+    older_count: usize,
     /// Whether this round leaves the highest use count as it is, as every second round does.
     /// Sparing recent entries speeds the hand up, so a scan would evict popular entries sooner.
     keeps_highest_count: bool,
@@ -130,8 +131,14 @@ impl ClockHand {
 
     /// Ends a round. Returns whether [`Self::spare_written_after`] covered most evictable entries.
     pub fn finish_round(&mut self) -> bool {
+        self.finish_round_with_ratio(1)
+    }
+
+    /// Ends a round. Returns whether it passed over `ratio` times as many recent entries as others.
+    #[doc(hidden)]
+    pub fn finish_round_with_ratio(&mut self, ratio: usize) -> bool {
         self.keeps_highest_count = !self.keeps_highest_count;
-        std::mem::take(&mut self.recent_surplus) > 0
+        std::mem::take(&mut self.recent_count) > ratio * std::mem::take(&mut self.older_count)
     }
 
     /// Skips the rest of the current table.
@@ -164,7 +171,7 @@ impl ClockHand {
         if policy.counts_uses() {
             let is_recent = self.recent_after.is_some_and(|it| handle.entry().version > it);
             if handle.has_ttl() || !policy.is_volatile() {
-                self.recent_surplus += if is_recent { 1 } else { -1 };
+                *if is_recent { &mut self.recent_count } else { &mut self.older_count } += 1;
             }
             if self.keeps_highest_count && handle.use_count() == USES_MAX {
                 return;

@@ -27,6 +27,8 @@ mod part;
 mod policy;
 mod prefetch;
 mod raw;
+#[doc(hidden)]
+pub mod read_sample;
 pub mod records;
 #[cfg(test)]
 mod replica_testing;

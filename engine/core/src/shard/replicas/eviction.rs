@@ -12,6 +12,7 @@ mod clock;
 mod named_errors;
 mod out_of_memory;
 mod recent;
+mod working_set;
 
 use std::time::Duration;
 
@@ -99,7 +100,7 @@ impl<O: Observer> Replicas<O> {
     /// Runs background eviction for up to about a millisecond. Also publishes the clock hand's
     /// progress, and wakes the siblings if they must evict.
     pub(crate) fn run_eviction(&mut self, env: &mut ShardEnv) {
-        self.eviction.clock.recent.update(&env.context, &self.local_slots);
+        self.eviction.clock.recent.update(&env.context, &mut self.local_slots);
         if self.eviction.has_new_setting || self.eviction.ignores_peers_until.is_some() {
             self.eviction.await_current_reports(&env.context, &self.local_slots);
         }

@@ -78,9 +78,8 @@ impl ClockScan {
             self.slot_index = if slot_index + 1 < local_slots.len() { slot_index + 1 } else { 0 };
             self.database = 0;
             self.slots_since_victim += 1;
-            // Overwrites can make most entries recent. Sparing those would evict the ones in use.
-            if self.slot_index == 0 && self.hand.finish_round() {
-                self.recent.clear();
+            if self.slot_index == 0 {
+                self.recent.finish_round(&mut self.hand);
             }
         }
         if passed && self.slots_since_victim.is_multiple_of(local_slots.len()) {

@@ -127,6 +127,56 @@ fn keys_that_are_read_outlast_a_majority_of_keys_that_were_just_written() {
     assert!(shard.env.context.counters.evicted_keys > 500);
 }
 
+/// Look-aside reads of random keys among `key_count`, in pipelines. Returns the misses.
+fn look_aside(
+    (shard, client): &mut (Shard, ConnectionId),
+    prefix: u8,
+    key_count: usize,
+    read_count: usize,
+) -> usize {
+    let random = |draw: usize| rapidhash::v3::rapidhash_v3(&draw.to_le_bytes()) as usize;
+    let mut misses = 0;
+    for start in (0..read_count).step_by(20) {
+        let sets = (start..start + 20).flat_map(|draw| {
+            let key = format!("{prefix}:{}", random(draw) % key_count).into_bytes();
+            let count_use = protocol::encode_command(&[b"TOUCH", &key]);
+            [count_use, protocol::encode_command(&[b"SET", &key, &[b'x'; 1000], b"NX"])]
+        });
+        shard.received(*client, &sets.flatten().collect::<Vec<u8>>());
+        shard.turn();
+        let output = shard.output(*client).to_vec();
+        shard.sent(*client, output.len());
+        misses += output.windows(3).filter(|it| it == b"+OK").count();
+    }
+    misses
+}
+
+#[test]
+#[ignore = "needs more time than `cargo test` has"]
+fn a_new_working_set_misses_about_as_often_as_in_an_empty_cache() {
+    for (percent, is_full_before) in [(60, true), (75, false), (75, true), (90, false)] {
+        let mut cache = shard(Policy::AllLru);
+        look_aside(&mut cache, 0, usize::MAX, 5000);
+        let key_count = cache.0.env.context.counters.entry_and_byte_totals.led() * percent / 100;
+        if !is_full_before {
+            cache = shard(Policy::AllLru);
+        }
+        look_aside(&mut cache, 1, key_count, 6 * key_count);
+        let misses = look_aside(&mut cache, 2, key_count, 6 * key_count);
+        assert!(misses <= key_count * 12 / 10, "{percent} %: {misses} misses of {key_count} keys");
+    }
+}
+
+#[test]
+#[ignore = "needs more time than `cargo test` has"]
+fn a_scan_is_no_new_working_set() {
+    let mut cache = shard(Policy::AllLru);
+    look_aside(&mut cache, 0, 2000, 12_000);
+    look_aside(&mut cache, 1, usize::MAX, 3500);
+    let misses = look_aside(&mut cache, 0, 2000, 12_000);
+    assert!(misses < 300, "{misses} misses");
+}
+
 /// Evicting all at once would stall a cache of a million keys for a second.
 #[test]
 fn a_lowered_limit_is_reached_in_short_steps_and_refuses_nothing() {
