@@ -28,6 +28,9 @@ pub const NAME_TOO_LONG_ERROR: &str =
 const MESSAGE_TOO_LONG_ERROR: &str = "ERR a message is limited to 32 MiB, as are all messages of \
     one script or transaction. This message was not published. A higher client-output-buffer-limit \
     for pubsub allows up to 64 MiB, except in a script across slots.";
+const RAISED_MESSAGE_LIMIT_ERROR: &str = "ERR a message is limited to the hard \
+    client-output-buffer-limit for pubsub, and to 64 MiB, as are all messages of one script or \
+    transaction. This message was not published.";
 
 pub(crate) const ROWS: &[Row] = commands! {
     requires MESSAGING;
@@ -216,8 +219,27 @@ fn check_lengths(args: &Args<'_>, earlier_bytes: usize, max: usize) -> Result<()
     if args.get(1).len() > NAME_BYTES_MAX {
         Err(NAME_TOO_LONG_ERROR)
     } else if earlier_bytes + args.get(2).len() > max {
-        Err(MESSAGE_TOO_LONG_ERROR)
+        Err(if max > MESSAGE_BYTES_MAX {
+            RAISED_MESSAGE_LIMIT_ERROR
+        } else {
+            MESSAGE_TOO_LONG_ERROR
+        })
     } else {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fixture::with_args;
+
+    #[test]
+    fn a_refused_message_is_told_the_limit_that_applies() {
+        let refusal = |bytes_max| {
+            with_args(b"PUBLISH news x\n", |args| check_lengths(args, bytes_max, bytes_max))
+        };
+        assert!(refusal(MESSAGE_BYTES_MAX).unwrap_err().contains("32 MiB"));
+        assert!(!refusal(40 << 20).unwrap_err().contains("32 MiB"));
     }
 }
