@@ -1,6 +1,6 @@
 //! Multi-key commands such as MGET, MSET and DEL. A handler gets only the keys of one slot.
 
-use piccolo_resp::reply::REPLY_BYTES_MAX;
+use piccolo_resp::reply::{REPLY_BYTES_MAX, bulk_bytes};
 use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::{Key, Keyspace};
 
@@ -9,18 +9,36 @@ use super::key_at;
 
 /// MGET. A key that holds a collection reads as null. Fails if the reply grows too long.
 pub(super) fn mget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    let start = reply.written();
+    let (start, mut bytes_max) = (reply.written(), unchecked_bytes_max(keyspace));
     reply.array(args.len() - 1);
     for index in 1..args.len() {
-        if reply.written() - start > REPLY_BYTES_MAX {
-            reply.truncate(start);
-            return reply.too_long(REPLY_BYTES_MAX);
+        if reply.written() - start > bytes_max {
+            if reply.written() - start + later_bytes(args, index, keyspace) > REPLY_BYTES_MAX {
+                reply.truncate(start);
+                return reply.too_long(REPLY_BYTES_MAX);
+            }
+            bytes_max = REPLY_BYTES_MAX;
         }
         match keyspace.get(key_at(args, keyspace, index)) {
             Some(entry) if !entry.is_collection => reply.bulk(entry.value),
             _ => reply.null(),
         }
     }
+}
+
+/// The size from which a reply is measured before the rest is written, since it may be refused.
+pub(crate) fn unchecked_bytes_max(keyspace: &Keyspace<'_>) -> usize {
+    (keyspace.temporary_bytes_max() / 2).min(REPLY_BYTES_MAX)
+}
+
+/// The reply bytes of MGET's keys from `first` on. The last value may exceed the limit.
+#[cold]
+fn later_bytes(args: &Args<'_>, first: usize, keyspace: &mut Keyspace<'_>) -> usize {
+    let reply_bytes = |index| {
+        let entry = keyspace.inspect(key_at(args, keyspace, index));
+        entry.filter(|it| !it.is_collection).map_or(0, |it| bulk_bytes(it.value.len()))
+    };
+    (first..args.len() - 1).map(reply_bytes).sum()
 }
 
 pub(super) fn mset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {

@@ -31,6 +31,8 @@ const UNITS_MAX: usize = 12 << 20;
 const USUAL_TIME_MILLIS: usize = 2000;
 /// The most memory for intermediate results that add up, however long a command may take.
 const KEPT_BYTES_MAX: usize = 512 << 20;
+/// The memory of one edit while its batch is planned.
+const EDIT_BYTES: usize = 64;
 
 /// The work that one command may do: an allowance that grows with its input, up to a maximum.
 #[derive(Debug, Default)]
@@ -44,6 +46,8 @@ pub struct Budget {
     spent_units: usize,
     /// The memory of intermediate results. Whatever frees some restores the earlier value.
     pub(crate) kept_bytes: usize,
+    /// The limit on that memory which the node's memory limit sets.
+    kept_bytes_max: Option<usize>,
 }
 
 /// A path or patch that is valid, but too expensive.
@@ -69,6 +73,10 @@ pub enum WorkError {
     #[doc(hidden)]
     #[error("the command needs more than {KEPT_BYTES_MAX} bytes of temporary memory: split it")]
     TooMuchMemory,
+    /// The intermediate results exceed the limit of [`Budget::within_memory`].
+    #[doc(hidden)]
+    #[error("the command needs more temporary memory than is free: split it, or raise maxmemory")]
+    ExceedsFreeMemory,
 }
 
 impl Budget {
@@ -83,6 +91,21 @@ impl Budget {
     pub fn for_time(time: Duration) -> Self {
         let added_millis = (time.as_millis() as usize).saturating_sub(USUAL_TIME_MILLIS);
         Self { added_units: added_millis * (UNITS_MAX / USUAL_TIME_MILLIS), ..Self::default() }
+    }
+
+    /// Limits the memory of intermediate results. Only half of `bytes` is counted, because a vector
+    /// grows by doubling, and a draft copies the changes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within_memory(self, bytes: usize) -> Self {
+        Self { kept_bytes_max: Some(bytes / 2), ..self }
+    }
+
+    /// A copy, for work whose results are dropped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_trial(&self) -> Self {
+        Self { ..*self }
     }
 
     /// Lets the next input add to the allowance of the earlier ones.
@@ -118,7 +141,8 @@ impl Budget {
     ///
     /// The budget is spent.
     pub fn spend_on_edits(&mut self, count: usize) -> Result<(), WorkError> {
-        self.spend_extra(count * EDIT_UNITS)
+        self.spend_extra(count * EDIT_UNITS)?;
+        self.check_free_memory(count * EDIT_BYTES)
     }
 
     /// Charges for one of several batches of edits, which bounds their memory too.
@@ -179,7 +203,18 @@ impl Budget {
     /// Charges for the memory of an intermediate result.
     pub(crate) fn keep(&mut self, bytes: usize) -> Result<(), WorkError> {
         self.kept_bytes += bytes;
-        if self.kept_bytes > KEPT_BYTES_MAX { Err(WorkError::TooMuchMemory) } else { Ok(()) }
+        if self.kept_bytes > KEPT_BYTES_MAX {
+            return Err(WorkError::TooMuchMemory);
+        }
+        self.check_free_memory(0)
+    }
+
+    /// Checks that `bytes` more would be within the limit of [`Self::within_memory`].
+    pub(crate) fn check_free_memory(&self, bytes: usize) -> Result<(), WorkError> {
+        if self.kept_bytes_max.is_some_and(|bytes_max| self.kept_bytes + bytes > bytes_max) {
+            return Err(WorkError::ExceedsFreeMemory);
+        }
+        Ok(())
     }
 }
 

@@ -18,19 +18,21 @@ use crate::bad_argument::BadArgument;
 use crate::bad_argument::json::BadJson;
 use crate::call::{Call, HandlerResult, run_or_write_error};
 use crate::key_at;
+use crate::multi_key::unchecked_bytes_max;
 
 /// `key [INDENT text] [NEWLINE text] [SPACE text] [FORMAT name] [path ...]`
 pub(super) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let Call { args, key, ref mut keyspace, ref mut reply } = *call;
     let Options { paths, format, encoding } = Options::parse(args, reply.resp3())?;
-    let budget = &mut stored::budget(keyspace);
+    let (budget, unchecked_bytes_max) =
+        (&mut stored::budget(keyspace), unchecked_bytes_max(keyspace));
     let Some(document) = stored::read(keyspace, key)? else {
         reply.null();
         return Ok(());
     };
     let (root, limit) = (document.root(), Limit::of(reply));
     if encoding != Encoding::Text {
-        return write_expanded(root, &paths, encoding, budget, reply);
+        return write_expanded(root, &paths, encoding, (budget, unchecked_bytes_max), reply);
     }
     let mut text = Vec::new();
     if let [path] = paths[..] {
@@ -43,7 +45,8 @@ pub(super) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         limit.check(reply, found.text_bytes())?;
         found.append(&mut text);
     } else {
-        append_by_path(root, &paths, budget, &mut text, |bytes| limit.check(reply, bytes))?;
+        let check_size = |bytes| limit.check(reply, bytes);
+        append_by_path(root, &paths, (budget, unchecked_bytes_max), &mut text, check_size)?;
     }
     if format.is_compact() {
         reply.bulk(&text);
@@ -59,9 +62,9 @@ pub(super) fn get(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 pub(super) fn get_many(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| {
         let (limit, path) = (Limit::of(reply), Path::parse(args.get(args.len() - 1)));
-        let mut budget = stored::budget(keyspace);
+        let budget = (&mut stored::budget(keyspace), unchecked_bytes_max(keyspace));
         reply.array(args.len() - 2);
-        for index in 1..args.len() - 1 {
+        limit.write_each(1..args.len() - 1, budget, reply, |index, budget, reply| {
             budget.start_document();
             let key = key_at(args, keyspace, index);
             let document = match stored::read(keyspace, key) {
@@ -69,15 +72,14 @@ pub(super) fn get_many(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
                 other => other?,
             };
             if let (Some(document), Ok(path)) = (document, &path)
-                && let Some(found) =
-                    Found::at(path, path.is_legacy(), document.root(), &mut budget)?
+                && let Some(found) = Found::at(path, path.is_legacy(), document.root(), budget)?
             {
                 found.write(limit, reply)?;
             } else {
                 reply.null();
             }
-        }
-        Ok(())
+            Ok(())
+        })
     });
 }
 
@@ -167,17 +169,35 @@ fn total_bytes(values: &[Value<'_>]) -> usize {
 fn append_by_path(
     root: Value<'_>,
     paths: &[&[u8]],
-    budget: &mut Budget,
+    (budget, mut unchecked_bytes_max): (&mut Budget, usize),
     out: &mut Vec<u8>,
     check_size: impl Fn(usize) -> HandlerResult,
 ) -> HandlerResult {
     let only_first = paths.iter().all(|path| is_legacy_path(path));
     let mut seen = BTreeSet::new();
-    let distinct = paths.iter().filter(|path| seen.insert(**path));
+    let distinct: SmallVec<[_; 8]> = paths.iter().filter(|path| seen.insert(**path)).collect();
+    let parsed = |from: usize| {
+        distinct[from..]
+            .iter()
+            .zip(from..)
+            .filter_map(|(path, at)| Some((Path::parse(path).ok()?, at)))
+    };
+    let find = |path: &Path<'_>, budget: &mut Budget| {
+        Found::at(path, only_first, root, budget)?.ok_or(BadArgument::from(BadJson::NoMatch))
+    };
     out.push(b'{');
-    for (index, path) in distinct.filter_map(|path| Path::parse(path).ok()).enumerate() {
-        let found = Found::at(&path, only_first, root, budget)?.ok_or(BadJson::NoMatch)?;
-        check_size(out.len() + found.text_bytes())?;
+    for (index, (path, at)) in parsed(0).enumerate() {
+        let found = find(&path, budget)?;
+        let mut bytes = out.len() + found.text_bytes();
+        check_size(bytes)?;
+        if bytes > unchecked_bytes_max {
+            let trial = &mut budget.for_trial();
+            for (later, _) in parsed(at + 1) {
+                bytes += find(&later, trial)?.text_bytes();
+                check_size(bytes)?;
+            }
+            unchecked_bytes_max = usize::MAX;
+        }
         if index > 0 {
             out.push(b',');
         }
@@ -194,12 +214,12 @@ fn write_expanded(
     root: Value<'_>,
     paths: &[&[u8]],
     encoding: Encoding,
-    budget: &mut Budget,
+    budget: (&mut Budget, usize),
     reply: &mut Reply<'_>,
 ) -> HandlerResult {
     let limit = Limit::of(reply);
     reply.array(paths.len());
-    for path in paths {
+    limit.write_each(paths.iter(), budget, reply, |path, budget, reply| {
         let matches = Path::parse(path).map_or(Ok(Matches::new()), |it| it.select(root, budget))?;
         limit.check(reply, total_bytes(&matches))?;
         if encoding == Encoding::Expanded {
@@ -210,6 +230,6 @@ fn write_expanded(
             encoding.write(value, reply);
             limit.check(reply, 0)?;
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }

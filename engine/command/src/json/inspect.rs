@@ -12,6 +12,7 @@ use crate::bad_argument::BadArgument;
 use crate::bad_argument::json::BadJson;
 use crate::call::{Call, HandlerResult};
 use crate::key_at;
+use crate::multi_key::unchecked_bytes_max;
 
 const NOT_AN_OBJECT: BadJson = BadJson::NoMatchOr("not an object");
 const NULL: Fallback = Ok(|reply| reply.bulk_or_null(None));
@@ -156,7 +157,8 @@ impl Query {
     fn run_with_budget(self, call: &mut Call<'_, '_, '_>, describe: Describe<'_>) -> HandlerResult {
         let Call { args, key, ref mut keyspace, ref mut reply } = *call;
         let (word, limit) = (path_at(args, self.path_index), Limit::of(reply));
-        let budget = &mut stored::budget(keyspace);
+        let (budget, unchecked_bytes_max) =
+            (&mut stored::budget(keyspace), unchecked_bytes_max(keyspace));
         match (stored::read(keyspace, key)?, Path::parse(word)) {
             (None, _) if is_legacy_path(word) => self.legacy_without_key?(reply),
             (None, _) => self.without_key?(reply),
@@ -172,7 +174,13 @@ impl Query {
                 }
             }
             (Some(document), path) => {
-                self.write_all(document.root(), &path?, describe, budget, reply)?;
+                self.write_all(
+                    document.root(),
+                    &path?,
+                    describe,
+                    (budget, unchecked_bytes_max),
+                    reply,
+                )?;
             }
         }
         limit.check(reply, 0)
@@ -183,19 +191,19 @@ impl Query {
         root: Value<'_>,
         path: &Path<'_>,
         describe: Describe<'_>,
-        budget: &mut Budget,
+        (budget, unchecked_bytes_max): (&mut Budget, usize),
         reply: &mut Reply<'_>,
     ) -> HandlerResult {
         let (matches, limit) = (path.select(root, budget)?, Limit::of(reply));
         reply.array(matches.len());
-        for value in matches {
+        let matches = matches.iter().copied();
+        limit.write_each(matches, (budget, unchecked_bytes_max), reply, |value, budget, reply| {
             match self.check_type(value) {
                 Ok(()) => describe(value, budget, reply)?,
                 Err(_) => reply.null(),
             }
-            limit.check(reply, 0)?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn check_type(&self, value: Value<'_>) -> Result<(), BadJson> {

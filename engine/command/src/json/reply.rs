@@ -1,6 +1,6 @@
 //! Values of documents as replies. A path can match a value many times, so each reply is bounded.
 
-use piccolo_json::{Number, Type, Value};
+use piccolo_json::{Budget, Number, Type, Value};
 use piccolo_resp::reply::{REPLY_BYTES_MAX, Reply};
 
 use crate::bad_argument::json::BadJson;
@@ -83,6 +83,33 @@ impl Limit {
     pub(super) fn check(self, reply: &Reply<'_>, bytes: usize) -> HandlerResult {
         if reply.written() - self.start + bytes > self.bytes_max {
             return Err(BadJson::ReplyTooLong(self.bytes_max).into());
+        }
+        Ok(())
+    }
+
+    /// Writes each item, and checks the size. Before the reply outgrows `unchecked_bytes_max`, the
+    /// remaining items are written and dropped one by one, so that a refusal takes little memory.
+    pub(super) fn write_each<T>(
+        self,
+        mut items: impl Iterator<Item = T> + Clone,
+        (budget, mut unchecked_bytes_max): (&mut Budget, usize),
+        reply: &mut Reply<'_>,
+        mut write: impl FnMut(T, &mut Budget, &mut Reply<'_>) -> HandlerResult,
+    ) -> HandlerResult {
+        while let Some(item) = items.next() {
+            write(item, budget, reply)?;
+            self.check(reply, 0)?;
+            let end = reply.written();
+            if end - self.start > unchecked_bytes_max {
+                let (mut trial, mut later_bytes) = (budget.for_trial(), 0);
+                for item in items.clone() {
+                    write(item, &mut trial, reply)?;
+                    later_bytes += reply.written() - end;
+                    reply.truncate(end);
+                    self.check(reply, later_bytes)?;
+                }
+                unchecked_bytes_max = usize::MAX;
+            }
         }
         Ok(())
     }

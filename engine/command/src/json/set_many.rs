@@ -31,7 +31,11 @@ fn plan(call: &mut Call<'_, '_, '_>) -> Result<Vec<Change>, BadArgument> {
     let mut indices: Vec<_> = (1..args.len()).step_by(3).collect();
     indices.sort_by_key(|index| args.get(*index));
     let mut results: Vec<_> = indices.iter().map(|_| Ok(Change::None)).collect();
-    let mut budget = stored::budget(call.keyspace);
+    // Half of the memory is for planning the next change. Changes that are no larger than the
+    // arguments always fit, as those of JSON.SET do.
+    let copied_bytes = 4 * args.iter().map(<[u8]>::len).sum::<usize>();
+    let memory_bytes = call.keyspace.temporary_bytes_max() / 2 + copied_bytes;
+    let mut budget = stored::budget(call.keyspace).within_memory(memory_bytes);
     for same_key in indices.chunk_by(|one, next| args.get(*one) == args.get(*next)) {
         let key = key_at(args, call.keyspace, same_key[0]);
         let document = stored::read(call.keyspace, key);

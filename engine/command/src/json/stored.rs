@@ -74,6 +74,7 @@ impl List for Document<'_> {
 /// The work that one command may do.
 pub(crate) fn budget(keyspace: &Keyspace<'_>) -> Budget {
     Budget::for_time(keyspace.settings().script_time_max)
+        .within_memory(keyspace.temporary_bytes_max())
 }
 
 /// The document under `key`, if there is one.

@@ -1,5 +1,8 @@
 use piccolo_resp::Reply;
+use piccolo_schema::ids::ClusterId;
+use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
+use piccolo_store::keyspace::settings::CommandSettings;
 
 use crate::tests::fixture::{Slot, slot, with_args};
 use crate::{in_slot, resolve};
@@ -179,6 +182,59 @@ fn a_reply_beyond_the_limit_is_refused_and_pops_nothing() {
         assert!(reply.starts_with("-ERR the reply is longer"), "{line}");
     }
     assert!(slot.changes.records.is_empty());
+}
+
+/// Runs a command with this much temporary memory. Returns the buffer of its reply.
+fn run_within(slot: &mut Slot, memory_bytes: usize, line: &str) -> Vec<u8> {
+    let (settings, mut out) = (CommandSettings::default(), Vec::new());
+    settings.size_limits.set_temporary_bytes_max(memory_bytes);
+    let (hasher, version) = (KeyHasher::new(ClusterId(7)), slot.version.next());
+    let keyspace = &mut settings.open(&mut slot.table, hasher, slot.now, version, None);
+    let reply = &mut Reply::new(&mut out, true).after(slot.earlier_reply_bytes);
+    with_args(format!("{line}\n").as_bytes(), |args| {
+        in_slot::run(resolve(args).unwrap(), args, &mut 0, keyspace, reply);
+    });
+    out
+}
+
+#[test]
+fn intermediate_results_are_limited_by_the_free_memory() {
+    for line in [
+        format!("JSON.MSET{}", format!(" k $[*].s [{}0]", "0,".repeat(100)).repeat(3)),
+        format!("JSON.GET k $[{}:].n", ":,".repeat(50)),
+        format!("JSON.GET k $[?count($[{}:].n)==1]", ":,".repeat(50)),
+        format!("JSON.NUMINCRBY k $[{}:].n 1", ":,".repeat(10)),
+    ] {
+        let slot = &mut slot_with(&large_document());
+        let refusal = String::from_utf8(run_within(slot, 1 << 20, &line)).unwrap();
+        assert!(refusal.ends_with("or raise maxmemory\r\n"), "{line}");
+        assert!(!run_within(slot, 64 << 20, &line).ends_with(b"maxmemory\r\n"), "{line}");
+    }
+}
+
+#[test]
+fn a_reply_beyond_the_free_memory_is_measured_before_it_is_built() {
+    let slot = &mut slot_with(&format!("[{}]", large_document()));
+    run(slot, &format!("SET s {}", "x".repeat(100_000)));
+    let lines = |count: usize| {
+        let paths: Vec<_> = (1..=count).map(|end| format!("$[:{end}]")).collect();
+        [
+            format!("JSON.MGET {}$", "k ".repeat(count)),
+            format!("JSON.GET k {}", paths.join(" ")),
+            format!("JSON.GET k FORMAT EXPAND1 {}", paths.join(" ")),
+            format!("JSON.RESP k $[{}0]", "0,".repeat(count)),
+        ]
+    };
+    for line in lines(8).into_iter().chain(["MGET s s k s none s s s s".to_owned()]) {
+        let expected = run_within(slot, 0, &line);
+        assert!(expected.len() > 700_000 && run_within(slot, 300_000, &line) == expected, "{line}");
+    }
+    slot.earlier_reply_bytes = piccolo_resp::reply::REPLY_BYTES_MAX - (4 << 20);
+    for line in lines(50).into_iter().chain([format!("MGET{}", " s".repeat(6000))]) {
+        let refusal = run_within(slot, 300_000, &line);
+        assert!(refusal.starts_with(b"-ERR the reply is longer"), "{}", &line[..20]);
+        assert!(refusal.capacity() < 1 << 20, "{}", &line[..20]);
+    }
 }
 
 #[test]

@@ -159,6 +159,7 @@ impl<'a> Evaluator<'_, 'a> {
                     // The match may be repeated, and the command will find its end each time.
                     Some(_) => self.budget.spend(1 + 2 * skipping_units(value.text_bytes()))?,
                 }
+                self.budget.check_free_memory(size_of_val(&matches[..]))?;
                 matches.push(value);
                 if matches.len() == *count_max {
                     return Err(Stop::Enough);

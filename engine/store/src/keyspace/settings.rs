@@ -16,7 +16,10 @@ use crate::{KeyHasher, Policy, Tables};
 
 pub(super) static DEFAULTS: CommandSettings = CommandSettings {
     locator: Locator::new(KeyGroups::NONE, SingleSlotDatabases::NONE),
-    size_limits: SizeLimitsCell(AtomicU64::new(VALUE_BYTES_MAX as u64)),
+    size_limits: SizeLimitsCell {
+        packed: AtomicU64::new(VALUE_BYTES_MAX as u64),
+        temporary_bytes_max: AtomicUsize::new(0),
+    },
     policy: Policy::Refuse,
     ignores_reads: false,
     is_read_only: false,
@@ -85,7 +88,7 @@ impl CommandSettings {
             settings: self,
             // The released builders can replace these, so a keyspace has copies.
             locator: &self.locator,
-            size_limits: SizeLimits(self.size_limits.0.load(Relaxed)),
+            size_limits: SizeLimits(self.size_limits.packed.load(Relaxed)),
             policy: self.policy,
             lacking_features: self.lacking_features,
             ..Keyspace::new(tables, hasher, now, version, changes)
@@ -100,21 +103,44 @@ impl Keyspace<'_> {
     pub fn is_read_only(&self) -> bool {
         self.settings.is_read_only
     }
+
+    /// The memory that a command may fill before it knows that it succeeds.
+    #[doc(hidden)]
+    #[inline]
+    pub fn temporary_bytes_max(&self) -> usize {
+        match self.settings.size_limits.temporary_bytes_max.load(Relaxed) {
+            0 => usize::MAX,
+            bytes => bytes,
+        }
+    }
 }
 
 /// Limits that each measurement of memory updates. With a `Cell`, a keyspace would not be `Send`.
 #[derive(Debug, Default)]
-pub struct SizeLimitsCell(AtomicU64);
+pub struct SizeLimitsCell {
+    packed: AtomicU64,
+    /// 0 for no limit.
+    temporary_bytes_max: AtomicUsize,
+}
 
 impl SizeLimitsCell {
     /// Sets the limits of the keyspaces that are opened from now on.
     pub fn set(&self, limits: SizeLimits) {
-        self.0.store(limits.0, Relaxed);
+        self.packed.store(limits.0, Relaxed);
+    }
+
+    /// Sets [`Keyspace::temporary_bytes_max`].
+    #[doc(hidden)]
+    pub fn set_temporary_bytes_max(&self, bytes: usize) {
+        self.temporary_bytes_max.store(bytes, Relaxed);
     }
 }
 
 impl Clone for SizeLimitsCell {
     fn clone(&self) -> Self {
-        Self(self.0.load(Relaxed).into())
+        Self {
+            packed: self.packed.load(Relaxed).into(),
+            temporary_bytes_max: self.temporary_bytes_max.load(Relaxed).into(),
+        }
     }
 }

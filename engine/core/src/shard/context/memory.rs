@@ -15,6 +15,11 @@ use super::members::Members;
 /// Between measurements, all shards together grow by at most the limit divided by this.
 const UNMEASURED_GROWTH_DIVISOR: usize = 256;
 
+/// A command's intermediate results may take the free memory. In a full node, they may take the
+/// limit divided by this, but at least [`TEMPORARY_BYTES_MIN`].
+const TEMPORARY_BYTES_DIVISOR: usize = 4;
+const TEMPORARY_BYTES_MIN: usize = 32 << 20;
+
 /// Replay may exceed the limit by the limit divided by this, so that a full node needs one pass.
 const REPLAY_EXCESS_DIVISOR: usize = 8;
 /// A pass of replay may always use the WAL's size divided by this, which bounds their number.
@@ -38,7 +43,8 @@ pub(crate) struct MemoryLimit {
     /// The size limit for one value. With eviction a value must fit on every node, or all other
     /// entries would be evicted for it in vain.
     pub(crate) value_bytes_max: usize,
-    /// Bytes in the other shards, and in the indexes of this one, at the last measurement.
+    /// Bytes in the other shards, and in the indexes and tracked keys of this one, at the last
+    /// measurement.
     sibling_bytes: Cell<usize>,
     /// The size of this shard at which it measures again.
     remeasure_at_shard_bytes: Cell<usize>,
@@ -111,6 +117,9 @@ impl Context {
         let free_bytes = self.memory.smallest_node_limit_bytes.saturating_sub(all);
         let limits = SizeLimits::new(self.memory.value_bytes_max, free_bytes);
         self.command_settings.size_limits.set(limits);
+        let reserve_bytes = (limit / TEMPORARY_BYTES_DIVISOR).max(TEMPORARY_BYTES_MIN);
+        let temporary_bytes = limit.saturating_sub(all).max(reserve_bytes);
+        self.command_settings.size_limits.set_temporary_bytes_max(temporary_bytes);
         self.memory
             .remeasure_at_shard_bytes
             .set(limit.saturating_sub(siblings).min(own + self.measure_interval_bytes()));
