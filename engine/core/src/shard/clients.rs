@@ -398,6 +398,7 @@ impl Clients {
         }
         self.close_idle_clients(&active, env);
         self.connections.check_soft_output_limits(now);
+        self.connections.budget.release.on_tracking_bytes(env.context.counters.tracking_bytes);
         self.enforce_budget_among(&active, slots, env);
         for warning in env.context.own_shared_counters().client_limits.take_new_warnings(now) {
             env.context.warn(warning);

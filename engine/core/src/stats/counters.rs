@@ -85,6 +85,8 @@ pub(crate) struct Counters {
     pub(crate) entry_and_byte_totals: ShardTotals,
     /// The memory of the documents' indexes, which those totals omit.
     pub(crate) index_bytes: Arc<AtomicUsize>,
+    /// The memory of the keys that this shard tracks, for its own clients or as their leader.
+    pub(crate) tracking_bytes: usize,
     pub(crate) expired: ExpiredCounts,
     /// See [`crate::rdb::change_count`].
     pub(crate) unreplicated_changes: u64,
@@ -146,7 +148,7 @@ impl Counters {
     /// The shard's part of `used_memory`.
     #[inline]
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.entry_and_byte_totals.bytes() + self.index_bytes.load(Relaxed)
+        self.entry_and_byte_totals.bytes() + self.index_bytes.load(Relaxed) + self.tracking_bytes
     }
 
     /// Reclassifies a connection, and the `bytes` received on it so far, as native protocol.

@@ -114,6 +114,26 @@ fn the_oldest_key_is_invalidated_when_too_many_are_tracked() {
 }
 
 #[test]
+fn tracked_keys_count_as_used_memory_and_take_at_most_a_quarter_of_the_limit() {
+    let (mut node, client) = tracking("");
+    let used_memory = |node: &mut Node| {
+        node.wait(100);
+        node.call(node.client, "");
+        let info = node.call(node.client, "INFO memory");
+        let mut words = info.split(' ');
+        words.find_map(|it| it.strip_prefix("used_memory:")?.parse::<usize>().ok()).unwrap()
+    };
+    node.call(node.client, "CONFIG SET maxmemory 1mb");
+    let reads: Vec<_> = (0..2000).map(|number| format!("GET k{number}")).collect();
+    assert!(!node.call(client, &reads[..500].join("\n")).contains("invalidate"));
+    assert!((100_000..200_000).contains(&used_memory(&mut node)));
+    assert!(node.call(client, &reads[500..].join("\n")).contains(&invalidation("k0")));
+    assert!((250_000..=256 << 10).contains(&used_memory(&mut node)));
+    node.call(client, "CLIENT TRACKING off");
+    assert_eq!(used_memory(&mut node), 0);
+}
+
+#[test]
 fn the_keys_that_a_script_reads_are_tracked_although_it_does_not_declare_them() {
     for select in ["SELECT 0", "SELECT 16"] {
         for read in [

@@ -8,6 +8,9 @@ use piccolo_schema::time::Moment;
 /// scans all of the shard's memory.
 const FREED_BYTES_MIN: usize = 64 << 20;
 
+/// The same for tracked keys, if they have also shrunk by half. Their limit can be far lower.
+const FREED_TRACKING_BYTES_MIN: usize = 2 << 20;
+
 /// Minimum time between two returns of memory to the OS.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -18,6 +21,9 @@ pub(crate) struct MemoryRelease {
     freed_bytes: usize,
     /// Peak bytes of entries since memory was last returned to the OS.
     entry_bytes_peak: usize,
+    /// The peak and the last bytes of tracked keys.
+    tracking_bytes_peak: usize,
+    tracking_bytes: usize,
     /// When memory was last returned to the OS.
     released_at: Moment,
 }
@@ -26,6 +32,17 @@ impl MemoryRelease {
     /// Records that a client has freed `bytes`.
     pub(super) fn on_freed(&mut self, bytes: usize) {
         self.freed_bytes += bytes;
+    }
+
+    /// Records the memory of tracked keys. A fall counts one call later, because the table of their
+    /// requests shrinks only at a tick.
+    pub(super) fn on_tracking_bytes(&mut self, bytes: usize) {
+        let lasting_bytes = std::mem::replace(&mut self.tracking_bytes, bytes).max(bytes);
+        if self.tracking_bytes_peak >= lasting_bytes + lasting_bytes.max(FREED_TRACKING_BYTES_MIN) {
+            self.tracking_bytes_peak = lasting_bytes;
+            self.on_freed(FREED_BYTES_MIN);
+        }
+        self.tracking_bytes_peak = self.tracking_bytes_peak.max(bytes);
     }
 
     /// Whether to return freed memory to the OS now, given that entries use `entry_bytes`. A true
@@ -61,5 +78,16 @@ mod tests {
             "not often"
         );
         assert!(releases(0, 52), "after the interval");
+    }
+
+    #[test]
+    fn the_memory_of_tracked_keys_is_returned_after_they_have_gone() {
+        let (mut release, mut now) = (MemoryRelease::default(), Moment(0));
+        let is_due = [16, 12, 12, 0, 0, 0].map(|mib| {
+            now = now + RELEASE_INTERVAL;
+            release.on_tracking_bytes(mib << 20);
+            release.is_due(0, now)
+        });
+        assert_eq!(is_due, [false, false, false, false, true, false]);
     }
 }

@@ -6,10 +6,11 @@
 //! this module.
 
 pub(crate) mod delayed_notices;
+pub(crate) mod trackers;
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use piccolo_resp::Reply;
@@ -36,6 +37,7 @@ use crate::shard::protocol::write_reply;
 use crate::shard::replicas::change_feed::{Delta, SlotChange};
 use crate::shard::transport::ConnectionId;
 use delayed_notices::{DelayedNotices, PrefixNotice, confirm_prefix, release_all_notices};
+use trackers::{TRACKER_BYTES, Trackers};
 
 pub(super) use crate::shard::features::blocking::leader::waiters::Waiters;
 pub(crate) use crate::shard::mesh::work::RequestKey;
@@ -69,7 +71,7 @@ pub(crate) struct ClientsRequest {
 #[derive(Debug)]
 struct StandingRequest {
     requester: Requester,
-    /// What the request waits for: elements, a change of one key, or a change under a prefix.
+    /// What the request waits for: elements, or a change under a prefix.
     subject: Subject,
 }
 
@@ -80,8 +82,6 @@ enum Subject {
     Elements(usize),
     /// As `Elements`, in several slots. Its answers say which key or slot they are about.
     ElementsInSlots(usize),
-    /// The next change of a key that a client has cached (TRACK).
-    Key(KeyId),
     /// Any change of a key with a prefix, for the BCAST mode of tracking (PREFIX).
     Prefix,
     /// The end of a round of pops, for which it has a lock or holds keys.
@@ -95,12 +95,13 @@ pub(crate) struct StandingRequests {
     /// Hashes keys. It changes when the node enters its cluster, which a PREFIX request can
     /// precede.
     pub(crate) hasher: KeyHasher,
+    /// All requests but those in `trackers`.
     requests: BTreeMap<RequestKey, StandingRequest>,
     /// The requests of blocked clients (WAIT).
     pub(crate) waiters: Waiters,
     pub(crate) rounds: RoundRequests,
-    /// The requests for single cached keys (TRACK), ordered by key.
-    trackers: BTreeSet<(KeyId, RequestKey)>,
+    /// The requests for single cached keys (TRACK).
+    trackers: Trackers,
     /// The requests of the BCAST mode of tracking (PREFIX), each with its key prefix.
     prefixes: BTreeMap<RequestKey, Box<[u8]>>,
     /// A slot was flushed in this turn, which is reported once to each request in `prefixes`.
@@ -119,7 +120,7 @@ impl StandingRequests {
             requests: BTreeMap::new(),
             waiters: Waiters::default(),
             rounds: RoundRequests::default(),
-            trackers: BTreeSet::new(),
+            trackers: Trackers::default(),
             prefixes: BTreeMap::new(),
             is_flush_due: false,
             delayed: DelayedNotices::default(),
@@ -130,8 +131,7 @@ impl StandingRequests {
 
     /// The requests that track a key in this range.
     fn trackers_in(&self, keys: RangeInclusive<KeyId>) -> impl Iterator<Item = RequestKey> {
-        let (first, last) = ((NodeId(0), 0, 0), (NodeId(u128::MAX), u16::MAX, u64::MAX));
-        self.trackers.range((*keys.start(), first)..=(*keys.end(), last)).map(|(_, it)| *it)
+        self.trackers.of_keys(keys).map(|(request, _)| request)
     }
 
     /// Whether a change of this slot may answer a request.
@@ -203,12 +203,12 @@ impl StandingRequests {
         let writer_for = |to: RequestKey| {
             writer.filter(|by| (by.0, by.1) == (to.0, to.1)).map_or(0, |by| by.2.cast_signed())
         };
-        for tracker in self.trackers_in(id..=id).collect::<Vec<_>>() {
+        for (tracker, requester) in self.trackers.of_keys(id..=id).collect::<Vec<_>>() {
             let answer = write_reply(false, |reply| reply.integer(writer_for(tracker)));
             if writer_for(tracker) == 0 {
                 self.remove_and_answer(tracker, Some(answer.into()));
             } else {
-                self.answers.push((self.requests[&tracker].requester, Some(answer.into())));
+                self.answers.push((requester, Some(answer.into())));
             }
         }
         let matching = self.prefixes.iter().filter(|(_, prefix)| key.starts_with(prefix));
@@ -233,12 +233,13 @@ impl StandingRequests {
 
     /// Removes a request without answering it.
     pub(crate) fn remove(&mut self, request: RequestKey) -> Option<Requester> {
-        let StandingRequest { requester, subject } = self.requests.remove(&request)?;
+        let Some(StandingRequest { requester, subject }) = self.requests.remove(&request) else {
+            return self.trackers.remove(request);
+        };
         match subject {
             Subject::Elements(index) | Subject::ElementsInSlots(index) => {
                 self.waiters.remove(index);
             }
-            Subject::Key(id) => _ = self.trackers.remove(&(id, request)),
             Subject::Prefix => _ = self.prefixes.remove(&request),
             Subject::Round => {
                 if let Some((next, answer)) =
@@ -258,8 +259,9 @@ impl StandingRequests {
 
     /// Drops the matching requests, and tells their requesters.
     fn drop_if(&mut self, matches: impl Fn(RequestKey, Requester) -> bool) {
-        let dropped = self.requests.iter().filter(|(key, it)| matches(**key, it.requester));
-        for request in dropped.map(|(key, _)| *key).collect::<Vec<_>>() {
+        let all = self.requests.iter().map(|(key, it)| (*key, it.requester));
+        let dropped = all.chain(self.trackers.iter()).filter(|(key, it)| matches(*key, *it));
+        for request in dropped.map(|(key, _)| key).collect::<Vec<_>>() {
             self.remove_and_answer(request, None);
         }
     }
@@ -318,10 +320,7 @@ impl StandingRequests {
                 });
                 Subject::Elements(self.waiters.insert(request, since, count, keys, destination))
             }
-            Direct::Track { key } => {
-                self.trackers.insert((id_of(key), request));
-                Subject::Key(id_of(key))
-            }
+            Direct::Track { key } => return self.trackers.insert(id_of(key), request, requester),
             Direct::Prefix { prefix } => {
                 self.prefixes.insert(request, prefix.into());
                 Subject::Prefix
@@ -441,6 +440,11 @@ pub(super) fn awaited_key_counts(replicas: &Replicas) -> (usize, usize) {
     replicas.observers.standing.as_ref().map_or((0, 0), |standing| standing.waiters.key_counts())
 }
 
+/// The memory of the TRACK requests that wait at this shard.
+pub(crate) fn tracker_bytes(replicas: &Replicas) -> usize {
+    replicas.observers.standing.as_ref().map_or(0, |it| it.trackers.len() * TRACKER_BYTES)
+}
+
 /// Whether [`answer_standing_requests`] has something to do, or a deferred take is due.
 pub(super) fn has_standing_work(replicas: &Replicas) -> bool {
     let standing = replicas.observers.standing.as_ref();
@@ -459,15 +463,7 @@ pub(crate) fn tick_standing_requests(replicas: &mut Replicas, env: &ShardEnv, si
     release_all_notices(replicas);
     let Some(standing) = &mut replicas.observers.standing else { return };
     let (now, members) = (env.context.now.moment, &env.context.members);
-    let mut tracked: Vec<Slot> = Vec::new();
-    let after = |slot: &Slot| ((*slot, Database::SYSTEM, u64::MAX), (NodeId(0), 0, 0));
-    while let Some(((slot, ..), _)) = match tracked.last() {
-        Some(last) => standing.trackers.range(after(last)..).next(),
-        None => standing.trackers.first(),
-    } {
-        tracked.push(*slot);
-    }
-    for slot in tracked {
+    for slot in standing.trackers.slots().collect::<Vec<_>>() {
         if !replicas.local_slots[replicas.partition.slot_index(slot)].may_serve(now, members)
             || env.context.lacks_cache_lease()
         {
@@ -489,6 +485,7 @@ pub(crate) fn tick_standing_requests(replicas: &mut Replicas, env: &ShardEnv, si
         standing.remove(request);
     }
     if standing.requests.is_empty()
+        && standing.trackers.is_empty()
         && standing.answers.is_empty()
         && standing.waiters.due_takes.is_empty()
     {

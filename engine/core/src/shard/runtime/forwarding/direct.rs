@@ -43,6 +43,14 @@ pub(crate) enum Target {
     Leader(Slot, Database),
 }
 
+/// A [`Target`] without its node. Each tracked key has one, so it is small.
+#[derive(Clone, Copy, Debug)]
+enum Place {
+    Once(u16),
+    Shard(u16),
+    Leader(Slot, Database),
+}
+
 /// An unfinished request to one particular shard, which is never redirected or retried.
 #[derive(Debug)]
 struct DirectRequest {
@@ -51,7 +59,7 @@ struct DirectRequest {
     tag: u64,
     /// The node to which the request was sent.
     node: NodeId,
-    target: Target,
+    place: Place,
 }
 
 /// A peer that holds standing requests of this shard, and is pinged to check the link.
@@ -84,17 +92,20 @@ impl DirectRequests {
         target: Target,
         body: &[u8],
     ) -> u64 {
-        let node = match target {
-            Target::Once(to) | Target::Shard(to) => to.node,
-            Target::Leader(slot, _) => leader_of(slots, &env.context, slot),
+        let (node, place) = match target {
+            Target::Once(to) => (to.node, Place::Once(to.shard)),
+            Target::Shard(to) => (to.node, Place::Shard(to.shard)),
+            Target::Leader(slot, database) => {
+                (leader_of(slots, &env.context, slot), Place::Leader(slot, database))
+            }
         };
-        let id = self.open.insert(DirectRequest { recipient, tag, node, target });
+        let id = self.open.insert(DirectRequest { recipient, tag, node, place });
         if node != env.context.me && !matches!(target, Target::Once(_)) {
             let new =
                 || PingedPeer { last_ping_at: env.context.now.moment, ..PingedPeer::default() };
             self.peers.entry(node).or_insert_with(new).standing_count += 1;
         }
-        if env.peers.is_cut_off(node) || !transmit(slots, env, node, target, id, body) {
+        if env.peers.is_cut_off(node) || !transmit(slots, env, node, place, id, body) {
             self.lose(tasks, id);
         }
         id
@@ -107,8 +118,8 @@ impl DirectRequests {
         recipient: Recipient,
     ) -> Requester {
         let (node, shard) = (context.me, context.index);
-        let target = Target::Once(ShardAddress { node, shard });
-        let id = self.open.insert(DirectRequest { recipient, tag: 0, node, target });
+        let place = Place::Once(shard);
+        let id = self.open.insert(DirectRequest { recipient, tag: 0, node, place });
         Requester { shard, address: ReturnAddress::Own(id) }
     }
 
@@ -119,9 +130,9 @@ impl DirectRequests {
 
     /// Forgets a standing request, and tells its shard to drop it.
     pub(crate) fn cancel(&mut self, slots: &mut Slots, env: &mut ShardEnv, id: u64) {
-        if let Some(DirectRequest { node, target, .. }) = self.remove(id) {
+        if let Some(DirectRequest { node, place, .. }) = self.remove(id) {
             let body = Direct::Cancel { id }.encode();
-            transmit(slots, env, node, target, UNANSWERED_ID, &body);
+            transmit(slots, env, node, place, UNANSWERED_ID, &body);
         }
     }
 
@@ -133,7 +144,7 @@ impl DirectRequests {
             return self.lose(tasks, id);
         };
         request.answer(tasks, id, Some(reply));
-        if matches!(request.target, Target::Once(_)) {
+        if matches!(request.place, Place::Once(_)) {
             self.remove(id);
         }
     }
@@ -168,8 +179,8 @@ impl DirectRequests {
         let (now, mut lost) = (env.context.now.moment, Vec::new());
         let changes = slots.routes.destination_change_count();
         if std::mem::replace(&mut self.checked_destination_change_count, changes) != changes {
-            lost = self.ids(|request| match request.target {
-                Target::Leader(slot, _) => leader_of(slots, &env.context, slot) != request.node,
+            lost = self.ids(|request| match request.place {
+                Place::Leader(slot, _) => leader_of(slots, &env.context, slot) != request.node,
                 _ => false,
             });
         }
@@ -198,7 +209,7 @@ impl DirectRequests {
     fn remove(&mut self, id: u64) -> Option<DirectRequest> {
         let request = self.open.remove(id)?;
         if let Some(peer) = self.peers.get_mut(&request.node)
-            && !matches!(request.target, Target::Once(_))
+            && !matches!(request.place, Place::Once(_))
         {
             peer.standing_count -= 1;
         }
@@ -211,7 +222,7 @@ impl DirectRequests {
     }
 
     fn standing_ids_at(&self, node: NodeId) -> Vec<u64> {
-        self.ids(|it| it.node == node && !matches!(it.target, Target::Once(_)))
+        self.ids(|it| it.node == node && !matches!(it.place, Place::Once(_)))
     }
 
     /// The ids of the matching requests, oldest first.
@@ -238,7 +249,7 @@ pub(crate) fn send_unanswered(
     body: &[u8],
 ) {
     if !env.peers.is_cut_off(to.node) {
-        transmit(slots, env, to.node, Target::Once(to), UNANSWERED_ID, body);
+        transmit(slots, env, to.node, Place::Once(to.shard), UNANSWERED_ID, body);
     }
 }
 
@@ -256,14 +267,14 @@ fn transmit(
     slots: &mut Slots,
     env: &mut ShardEnv,
     node: NodeId,
-    target: Target,
+    place: Place,
     id: u64,
     body: &[u8],
 ) -> bool {
     // Shard `i` owns slot `i`.
-    let (slot, database) = match target {
-        Target::Once(to) | Target::Shard(to) => (Slot::of_hash(to.shard), Database::FIRST),
-        Target::Leader(slot, database) => (slot, database),
+    let (slot, database) = match place {
+        Place::Once(shard) | Place::Shard(shard) => (Slot::of_hash(shard), Database::FIRST),
+        Place::Leader(slot, database) => (slot, database),
     };
     let (work, address) = (env.direct_request(slot, database, body), ReturnAddress::Own(id));
     if node != env.context.me {
