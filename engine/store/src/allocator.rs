@@ -120,8 +120,8 @@ pub fn set_memory_short(is_short: bool) {
     }
 }
 
-/// Returns some empty slabs to the kernel, and the spare blocks and mappings that were not reused in
-/// time. Call several times a second.
+/// Returns some empty slabs to the kernel, and the spare blocks and mappings that were not reused
+/// in time. Call several times a second.
 pub fn age_spares() {
     slab_pool::release(RELEASED_SLABS_PER_CALL_MAX);
     free_spare_blocks(SpareBlocks::age);
