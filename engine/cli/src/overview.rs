@@ -93,7 +93,7 @@ impl ClusterOverview {
     /// The grade with the most urgent finding, then each other finding on its own line.
     pub(super) fn format_grade_and_findings(&self, colored: bool) -> String {
         let mut texts =
-            self.verdict.findings.iter().map(|finding| self.with_connection_flags(&finding.text));
+            self.verdict.findings.iter().map(|it| with_connection_flags(&it.text, &self.flags));
         let (word, color, first) = match self.verdict.state {
             Grade::Ok if texts.len() == 0 => ("OK", 32, Some("all is well".to_owned())),
             Grade::Ok if self.cluster.copies == 2 => {
@@ -107,13 +107,48 @@ impl ClusterOverview {
         let head = format!("{word}: {}", first.unwrap_or_default());
         texts.fold(head, |lines, text| lines + "\n* " + &text)
     }
+}
 
-    /// Appends the connection flags to each command in `advice`, so that it can be pasted as is.
-    fn with_connection_flags(&self, advice: &str) -> String {
-        let part = |(at, text): (usize, &str)| {
-            let is_command = at % 2 == 1 && text.starts_with("piccolo ");
-            [text, if is_command { &self.flags } else { "" }].concat()
-        };
-        advice.split('`').enumerate().map(part).collect::<Vec<_>>().join("`")
+/// Appends `flags` to each command in `advice`, so that it can be pasted as is. A node's name may
+/// have backticks, both in a sentence and in a quoted argument.
+fn with_connection_flags(advice: &str, flags: &str) -> String {
+    let (mut text, mut rest) = (String::new(), advice);
+    while let Some(start) = rest.find("`piccolo ").map(|at| at + 1)
+        && let Some(length) = command_length(&rest[start..])
+    {
+        text.extend([&rest[..start + length], flags, "`"]);
+        rest = &rest[start + length + 1..];
+    }
+    text + rest
+}
+
+/// The position of the first backtick that a shell would not take for quoted.
+fn command_length(text: &str) -> Option<usize> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    text.bytes().position(|byte| {
+        if std::mem::take(&mut is_escaped) {
+            return false;
+        }
+        is_quoted ^= byte == b'\'';
+        is_escaped = byte == b'\\' && !is_quoted;
+        byte == b'`' && !is_quoted
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_text::shell::quoted;
+
+    use super::*;
+
+    #[test]
+    fn flags_follow_the_whole_command_whatever_the_name_of_its_node() {
+        for name in ["ben", "a`b", "`", "a``b", "it's`", "a\\", "a\\'`b"] {
+            let advice = |flags| {
+                let remove = format!("`piccolo remove {}{flags}`", quoted(name));
+                format!("{name} is dead: run {remove}, not `kill`; it's in `piccolo top{flags}`")
+            };
+            assert_eq!(with_connection_flags(&advice(""), " --admin a:1"), advice(" --admin a:1"));
+        }
     }
 }
