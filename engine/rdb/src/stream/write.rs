@@ -38,6 +38,18 @@ pub fn stream_for<'a>(
     while entries.peek().is_some() {
         stream_node(format, &entries.by_ref().take(NODE_ENTRIES_MAX).collect::<Vec<_>>(), to);
     }
+    stream_end(format, count, first_id, state, to)
+}
+
+/// Appends what follows the nodes of a stream of `count` entries, as [`stream_for`] does.
+#[doc(hidden)]
+pub fn stream_end(
+    format: Format,
+    count: usize,
+    first_id: u128,
+    state: &State,
+    to: &mut Vec<u8>,
+) -> ValueType {
     let Ok(()) = state.write(format, count, first_id, to, |group, consumer, to| {
         match consumer {
             Some(consumer) => write_ids(&consumer.pending, to),
