@@ -124,9 +124,11 @@ struct ShardMessage {
     checkReadOnly :group {   # whether the setting `read-only` is in force (feature bit 57)
       changedAt @32 :UInt64; # the timestamp of that setting, in Unix milliseconds
       marks @33 :Bool;       # the receiver is to store markers in its slots
+      absent @36 :List(Id);  # the members that the sender cannot ask (feature bit 59)
     }
     markedSlots @34 :Data;   # an answer: a bitmap of the led slots with a durable marker
     notReadOnly @35 :Void;   # an answer: the receiver has another setting, or unfinished writes
+    popHolders @37 :List(Id); # an answer: the absent members that may hold popped elements (bit 59)
   }
 }
 

@@ -20,11 +20,11 @@ use capnp::message::{Builder, HeapAllocator, Reader, ReaderOptions};
 use capnp::serialize::{self, BufferSegments};
 
 use crate::database::Database;
-use crate::features::{PARALLEL_COMMIT, RELEASE_0_5, RELEASE_0_6};
-use crate::ids::{Era, Slot};
+use crate::features::{PARALLEL_COMMIT, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7};
+use crate::ids::{Era, NodeId, Slot};
 use crate::peer_capnp::shard_message as wire;
 pub use blocked_clients::BlockedClients;
-use cache::{CacheReport, LostSlots};
+use cache::{CacheReport, LostSlots, read_nodes, write_nodes};
 use code::CodeMessage;
 #[doc(hidden)]
 pub use commit_step::ValuePage;
@@ -124,11 +124,17 @@ pub enum ShardMessage {
         changed_at: u64,
         /// The receiver is to store markers in its slots.
         marks: bool,
+        /// The members that the sender cannot ask. Empty unless all members have release 0.7.0.
+        absent: Vec<NodeId>,
     },
     /// The answer to `CheckReadOnly`: a bitmap of the led slots with a durable marker. `None` if
     /// the shard has another setting, or unfinished writes.
     #[doc(hidden)]
     MarkedSlots(Option<Vec<u8>>),
+    /// Another answer to `CheckReadOnly`: those absent members that may hold elements which were
+    /// popped in the shard's slots.
+    #[doc(hidden)]
+    PopHolders(Vec<NodeId>),
 }
 
 impl ShardMessage {
@@ -168,6 +174,7 @@ impl ShardMessage {
             | Self::CheckReadOnly { .. }
             | Self::MarkedSlots(_)
             | Self::LostSlots(_) => RELEASE_0_6,
+            Self::PopHolders(_) => RELEASE_0_7,
             Self::CommitStep(..) => PARALLEL_COMMIT,
         }
     }
@@ -199,6 +206,7 @@ impl ShardMessage {
             | Self::LostSlots(_)
             | Self::CheckReadOnly { .. }
             | Self::MarkedSlots(_)
+            | Self::PopHolders(_)
             | Self::EndResubscription(_)
             | Self::ResubscriptionEnded(_)
             | Self::Code(_)
@@ -243,10 +251,14 @@ impl ShardMessage {
             Self::Sweep(sweep) => sweep.write(root.init_sweep()),
             Self::CacheReport(report) => report.write(root.init_cache_report()),
             Self::LostSlots(lost) => lost.write(root.init_lost_slots()),
-            Self::CheckReadOnly { changed_at, marks } => {
+            Self::CheckReadOnly { changed_at, marks, absent } => {
                 let mut check = root.init_check_read_only();
                 check.set_changed_at(*changed_at);
                 check.set_marks(*marks);
+                write_nodes(absent, check.init_absent(absent.len() as u32));
+            }
+            Self::PopHolders(nodes) => {
+                write_nodes(nodes, root.init_pop_holders(nodes.len() as u32));
             }
             Self::MarkedSlots(Some(slots)) => root.set_marked_slots(slots),
             Self::MarkedSlots(None) => root.set_not_read_only(()),
@@ -297,9 +309,12 @@ impl ShardMessage {
             wire::Sweep(it) => Self::Sweep(ShardSweep::read(it.ok()?)?),
             wire::CacheReport(it) => Self::CacheReport(CacheReport::read(it.ok()?)?.into()),
             wire::LostSlots(it) => Self::LostSlots(LostSlots::read(it.ok()?)?),
-            wire::CheckReadOnly(it) => {
-                Self::CheckReadOnly { changed_at: it.get_changed_at(), marks: it.get_marks() }
-            }
+            wire::CheckReadOnly(it) => Self::CheckReadOnly {
+                changed_at: it.get_changed_at(),
+                marks: it.get_marks(),
+                absent: read_nodes(it.get_absent().ok()?),
+            },
+            wire::PopHolders(nodes) => Self::PopHolders(read_nodes(nodes.ok()?)),
             wire::MarkedSlots(slots) => Self::MarkedSlots(Some(slots.ok()?.to_vec())),
             wire::NotReadOnly(()) => Self::MarkedSlots(None),
             wire::Swept(it) => Self::Swept(SweptSlots::read(it.ok()?)?),
@@ -396,7 +411,12 @@ mod tests {
                 issued: vec![permit; 2],
                 revoked: vec![permit],
             }),
-            ShardMessage::CheckReadOnly { changed_at: u64::MAX, marks: true },
+            ShardMessage::CheckReadOnly {
+                changed_at: u64::MAX,
+                marks: true,
+                absent: vec![NodeId(7)],
+            },
+            ShardMessage::PopHolders(vec![NodeId(1), NodeId(u128::MAX)]),
             ShardMessage::MarkedSlots(Some(vec![1, 2])),
             ShardMessage::MarkedSlots(None),
             ShardMessage::EndRestore(u64::MAX),

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use capnp::struct_list;
+
 use super::slot_query::{read_slots, write_slots};
 use crate::ids::{NodeId, Slot};
 use crate::link::read::read_id;
 use crate::link::write::write_id;
-use crate::peer_capnp::{cache_report, lost_slots};
+use crate::peer_capnp::{cache_report, id, lost_slots};
 
 /// The nodes that may hold slots.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -115,8 +117,7 @@ impl CacheReport {
         to.set_resigns(self.resigns);
         to.set_members_digest(self.members_digest);
         to.set_lease_micros(self.shared_lease.as_micros() as u32);
-        let mut suspects = to.init_suspects(self.suspects.len() as u32);
-        (0..).zip(&self.suspects).for_each(|(at, id)| write_id(suspects.reborrow().get(at), id.0));
+        write_nodes(&self.suspects, to.init_suspects(self.suspects.len() as u32));
     }
 
     pub(super) fn read(from: cache_report::Reader<'_>) -> Option<Self> {
@@ -129,7 +130,7 @@ impl CacheReport {
             list: from.has_list().then_some(list),
             promised: Ballot::read(from.get_promised().ok()?)?,
             accepted: from.has_accepted().then_some((accepted_in, accepted)),
-            suspects: from.get_suspects().ok()?.iter().map(|id| NodeId(read_id(id))).collect(),
+            suspects: read_nodes(from.get_suspects().ok()?),
             resigns: from.get_resigns(),
             members_digest: from.get_members_digest(),
             shared_lease: Duration::from_micros(from.get_lease_micros().into()),
@@ -149,4 +150,12 @@ impl LostSlots {
             slots: read_slots(from.get_slots().ok()?)?,
         })
     }
+}
+
+pub(super) fn write_nodes(nodes: &[NodeId], mut to: struct_list::Builder<'_, id::Owned>) {
+    (0..).zip(nodes).for_each(|(at, node)| write_id(to.reborrow().get(at), node.0));
+}
+
+pub(super) fn read_nodes(from: struct_list::Reader<'_, id::Owned>) -> Vec<NodeId> {
+    from.iter().map(|id| NodeId(read_id(id))).collect()
 }

@@ -146,6 +146,13 @@ fn receipt_expiry(keyspace: &Keyspace<'_>) -> UnixMillis {
     UnixMillis(keyspace.now().0 + RECEIPT_LIFETIME_MILLIS)
 }
 
+/// The node that has yet to acknowledge this entry of the system database, if it is a kept receipt.
+#[doc(hidden)]
+pub fn unacknowledged_by(entry: &Entry<'_>) -> Option<NodeId> {
+    let (shard, _) = ShardAddress::decode(entry.key.strip_prefix(KEPT_RECEIPT_PREFIX)?)?;
+    entry.expires.is_none().then_some(shard.node)
+}
+
 /// Lets the kept receipts of the nodes that `is_gone` names expire, among about `entries_max`
 /// entries of the selected system database, starting at hash `from`. Returns where to resume.
 pub fn expire_receipts_of_gone_nodes(
@@ -156,8 +163,7 @@ pub fn expire_receipts_of_gone_nodes(
 ) -> Option<u64> {
     let mut stale = Vec::new();
     let next = keyspace.walk(from, entries_max, |entry| {
-        let owner = entry.key.strip_prefix(KEPT_RECEIPT_PREFIX).and_then(ShardAddress::decode);
-        if entry.expires.is_none() && owner.is_some_and(|(shard, _)| is_gone(shard.node)) {
+        if unacknowledged_by(&entry).is_some_and(&mut is_gone) {
             stale.push(entry.key.to_vec());
         }
         true

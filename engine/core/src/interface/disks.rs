@@ -20,6 +20,8 @@ pub(crate) struct MemberDisk {
     pub(crate) lacks_parallel_commit: bool,
     /// Its release would leak the hidden keys of large values, and omit those values from a backup.
     pub(crate) lacks_hidden_keys: bool,
+    /// Its release acknowledges the receipt of a pop whose element it may still have to put back.
+    pub(crate) acknowledges_pops_early: bool,
     /// Why its disk makes no new writes durable.
     pub(crate) fault: Option<DiskFault>,
     /// Its disk has a fault, or is late and may soon have one.
@@ -40,6 +42,8 @@ pub(crate) struct MemberDisks {
     pub(crate) forbid_parallel_commit: bool,
     /// Likewise for a member that knows neither hidden keys of large values nor `read-only`.
     pub(crate) has_member_before_0_6: bool,
+    /// Likewise for a member whose receipts do not tell whether it holds popped elements.
+    pub(crate) has_member_before_0_7: bool,
     /// The disk of some other member has a fault.
     pub(crate) has_fault: bool,
     /// The disk of some other member has a fault, or is late.
@@ -55,11 +59,14 @@ impl MemberDisks {
         let forbid_parallel_commit =
             disks.iter().any(|it| it.is_expected && it.lacks_parallel_commit);
         let has_member_before_0_6 = disks.iter().any(|it| it.is_expected && it.lacks_hidden_keys);
+        let has_member_before_0_7 =
+            disks.iter().any(|it| it.is_expected && it.acknowledges_pops_early);
         Self {
             disks,
             has_durable_voter,
             forbid_parallel_commit,
             has_member_before_0_6,
+            has_member_before_0_7,
             has_fault,
             has_trouble,
         }

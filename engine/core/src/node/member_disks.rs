@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
-use piccolo_schema::features::{DURABLE_VOTERS, PARALLEL_COMMIT, RELEASE_0_6, STORES_VOTES};
+use piccolo_schema::features::{
+    DURABLE_VOTERS, PARALLEL_COMMIT, RELEASE_0_6, RELEASE_0_7, STORES_VOTES,
+};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use piccolo_wal::message::DiskFault;
@@ -45,6 +47,7 @@ impl SlowDisks {
                 is_old,
                 lacks_parallel_commit: member.features & PARALLEL_COMMIT == 0,
                 lacks_hidden_keys: member.features & RELEASE_0_6 == 0,
+                acknowledges_pops_early: member.features & RELEASE_0_7 == 0,
                 fault,
                 has_trouble: report.is_some_and(|it| it.disk_trouble > 0),
                 lacks_vote_space: report.is_some_and(|it| it.lacks_vote_space),

@@ -37,6 +37,10 @@ pub const SETTINGS_QUERY: [&[u8]; 2] = [b"GET", b"SETTINGS"];
 /// member is too old to obey the setting, the reply is `ERR`.
 #[doc(hidden)]
 pub const READ_ONLY_QUERY: [&[u8]; 2] = [b"GET", b"READ-ONLY"];
+/// The arguments with which `PICCOLO.BACKUP` lists the names of the unreachable members for which
+/// [`READ_ONLY_QUERY`] waits, because they may hold popped elements.
+#[doc(hidden)]
+pub const POP_HOLDERS_QUERY: [&[u8]; 2] = [b"GET", b"POP-HOLDERS"];
 /// The settings that a restore of release 0.4.0 can store. The table of settings has the current
 /// ones.
 pub const RESTORED_SETTINGS: &[&str] = &[

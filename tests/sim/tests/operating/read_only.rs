@@ -9,6 +9,7 @@ use piccolo_sim::reply::Value;
 use super::*;
 
 const QUERY: &str = "PICCOLO.BACKUP GET READ-ONLY";
+const HOLDERS_QUERY: &str = "PICCOLO.BACKUP GET POP-HOLDERS";
 const KEYS: usize = 12;
 
 fn begin(world: &mut World, host: usize, commands: &str) -> usize {
@@ -52,16 +53,34 @@ fn confirm(world: &mut World, host: usize) -> Value {
     call_until(world, host, QUERY, |reply| matches!(reply, Value::Integer(1..)))
 }
 
+/// Repeats the query until it is positive, or names the members that it waits for.
+fn is_waiting_for(world: &mut World, host: usize, victim: usize) -> bool {
+    for _ in 0..100 {
+        world.run(SECOND / 20);
+        if matches!(call(world, host, QUERY), Value::Integer(1..)) {
+            return false;
+        }
+        if let Value::Array(Some(names)) = call(world, host, HOLDERS_QUERY)
+            && !names.is_empty()
+        {
+            assert_eq!(names, [Value::Bulk(Some(format!("node-{victim}").into()))]);
+            return true;
+        }
+    }
+    panic!("the query at host {host} waits without naming a member")
+}
+
 /// Starts writes of many kinds at every running host, over some milliseconds.
 fn begin_writes(world: &mut World) -> Vec<usize> {
     let mut clients = Vec::new();
     for host in world.running().repeat(4) {
         let [a, b] = [(); 2].map(|()| world.time.random_below(KEYS));
-        let commands = match world.time.random_below(5) {
+        let commands = match world.time.random_below(6) {
             0 => format!("INCR n{a}; INCR n{b}"),
             1 => format!("MULTI; INCR n{a}; INCR n{b}; EXEC"),
             2 => format!("RPUSH l{a} x; LMOVE l{a} l{b} LEFT LEFT"),
             3 => format!("RPUSH l{a} x x; BLPOP l{b} l{a} 1"),
+            4 => format!("BLPOP l{a} 1; BRPOP l{a} 1; BLPOP l{b} 1"),
             _ => format!("EVAL redis.call('incr',KEYS[1])redis.call('incr',KEYS[2]) 2 n{a} n{b}"),
         };
         clients.push(begin(world, host, &commands));
@@ -81,9 +100,13 @@ fn fail(world: &mut World, victim: usize) {
     if world.time.random_below(2) == 0 {
         world.kill(victim);
     } else {
-        let others = (0..4).filter(|host| *host != victim);
-        world.network.cuts.extend(others.flat_map(|it| [(victim, it), (it, victim)]));
+        cut_off(world, victim);
     }
+}
+
+fn cut_off(world: &mut World, victim: usize) {
+    let others = (0..4).filter(|host| *host != victim);
+    world.network.cuts.extend(others.flat_map(|it| [(victim, it), (it, victim)]));
 }
 
 fn repair(world: &mut World, victim: usize) {
@@ -120,6 +143,9 @@ fn no_write_follows_a_positive_reply_under_random_faults() {
             fail(world, victim);
             clients.extend(begin_writes(world));
             set(world, host, "yes");
+            if is_waiting_for(world, host, victim) {
+                repair(world, victim);
+            }
             let number = confirm(world, host);
             let confirmed = contents(world, host);
 
@@ -142,8 +168,8 @@ fn no_write_follows_a_positive_reply_under_random_faults() {
             assert_eq!(contents(world, victim), confirmed);
             assert!(!numbers.contains(&number));
             assert!(status_at(world, victim).1.contains("the cluster is read-only"));
-            // A node that was cut off may hold a popped element, and then the reply is 0.
-            assert!([&number, &Value::Integer(0)].contains(&&call(world, victim, QUERY)));
+            // The reply would be 0 if a node had returned with a popped element.
+            assert_eq!(call(world, victim, QUERY), number);
             numbers.push(number);
 
             for client in clients {
@@ -156,5 +182,55 @@ fn no_write_follows_a_positive_reply_under_random_faults() {
             }
             settle_and_assert_ok(world);
         }
+    });
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Ending {
+    Healed,
+    Removed,
+    /// The workers have had their jobs for a while when their node is cut off.
+    Idle,
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_query_waits_for_a_node_that_was_cut_off_during_pops() {
+    const JOBS_PER_LIST: usize = 3;
+    for_seeds("the_query_waits_for_a_node_that_was_cut_off_during_pops", 0..6, |seed| {
+        let ending = [Ending::Healed, Ending::Removed, Ending::Idle][seed as usize % 3];
+        let world = &mut World::with_replicas(seed, &[1, 2, 1], 3);
+        world.hosts.iter_mut().for_each(|host| host.replicates_users = true);
+        world.checkers.allow_slow_replies = true;
+        start_all(world, 3);
+        world.settle(60 * SECOND);
+        for key in 0..KEYS {
+            call(world, 0, &format!("RPUSH l{key}{}", " x".repeat(JOBS_PER_LIST)));
+        }
+        // The replies are lost first.
+        world.network.cuts.extend([(0, 2), (1, 2)].iter().filter(|_| ending != Ending::Idle));
+        let workers: Vec<_> =
+            (0..KEYS).map(|key| begin(world, 2, &format!("BLPOP l{key} 0"))).collect();
+        world.run(if ending == Ending::Idle { 3 * SECOND } else { SECOND / 10 });
+        cut_off(world, 2);
+        set(world, 0, "yes");
+        assert_eq!(is_waiting_for(world, 0, 2), ending != Ending::Idle);
+        world.run(15 * SECOND);
+        let is_positive = matches!(call(world, 1, QUERY), Value::Integer(1..));
+        assert_eq!(is_positive, ending == Ending::Idle);
+        let replies = workers.into_iter().flat_map(|it| world.close_pipeline(it));
+        let delivered_count = replies.filter(|it| matches!(it, Value::Array(Some(_)))).count();
+        match ending {
+            Ending::Healed => repair(world, 2),
+            Ending::Removed => {
+                world.kill(2);
+                world.remove(0, 2).expect("the member is dead");
+            }
+            Ending::Idle => {}
+        }
+        confirm(world, 0);
+        let left_count: i64 = contents(world, 0).iter().filter_map(Value::number).sum();
+        let is_complete = left_count as usize + delivered_count == KEYS * JOBS_PER_LIST;
+        assert_eq!(is_complete, ending != Ending::Removed, "{left_count} + {delivered_count}");
     });
 }

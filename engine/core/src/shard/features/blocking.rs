@@ -245,7 +245,7 @@ impl BlockedClients {
 
     pub(crate) fn tick(&mut self, io: &mut ShardIo<'_>) {
         self.returns.observe_members(&io.env.context.members);
-        self.acknowledgments.tick(io);
+        self.acknowledgments.tick(io, &self.waiters, &self.returns);
         let changes = io.slots.routes.destination_change_count();
         if std::mem::replace(&mut self.destination_change_count, changes) != changes {
             let waiters = self.waiters.iter().filter(|(_, it)| it.has_several_runs);

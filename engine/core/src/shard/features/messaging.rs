@@ -36,7 +36,7 @@ use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::clients::session::Session;
 use crate::shard::context::Context;
 use crate::shard::features::blocking::returns;
-use crate::shard::features::read_only::marked_slots;
+use crate::shard::features::read_only;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::{Direct, READY};
 use crate::shard::runtime::io::ShardIo;
@@ -216,12 +216,12 @@ impl Messaging {
                 self.event_setting.receive(io, version, classes);
                 reply.raw(READY);
             }
-            None if let Some(ShardMessage::CheckReadOnly { changed_at, marks }) =
+            None if let Some(ShardMessage::CheckReadOnly { changed_at, marks, absent }) =
                 ShardMessage::decode(&request.body) =>
             {
                 let has_pops = self.undelivered_pop_count(io.connections) > 0;
-                let slots = (!has_pops).then(|| marked_slots(io.slots, io.env, changed_at, marks));
-                reply.raw(&ShardMessage::MarkedSlots(slots.flatten()).encode());
+                let checked = (!has_pops).then(|| read_only::check(io, changed_at, marks, &absent));
+                reply.raw(&checked.unwrap_or(ShardMessage::MarkedSlots(None)).encode());
             }
             _ => reply.raw(MALFORMED_REQUEST),
         }

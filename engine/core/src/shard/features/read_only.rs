@@ -1,23 +1,29 @@
 //! Confirms that the setting `read-only` is in force everywhere, and stays so under any later
 //! leader. `docs/internals/cluster-state.md` explains the design.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_command::blocking::take::unacknowledged_by;
 use piccolo_ring::group::Group;
-use piccolo_schema::ids::Slot;
+use piccolo_schema::database::Database;
+use piccolo_schema::features::RELEASE_0_7;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::SyncPolicy;
 
 use super::leader::Replicas;
 use super::transactions::leader::stored::in_system_database;
+use crate::shard::context::Context;
 use crate::shard::context::settings::storable::READ_ONLY;
 use crate::shard::env::ShardEnv;
 use crate::shard::protocol::failure::ReplyResult;
 use crate::shard::protocol::message::decode_answer;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::read_only::MARKER_KEY;
+use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
 use crate::users::{Assignment, ReadOnlySetting};
@@ -29,42 +35,134 @@ const QUERY_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long a round waits for a shard. A node that stays silent soon counts as unreachable.
 const ROUND_TIME_MAX: Duration = Duration::from_millis(400);
 const ROUND_INTERVAL: Duration = Duration::from_millis(2);
+/// While a member is awaited, each round reads all receipts.
+const HELD_ROUND_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The answers of all reachable shards.
+struct Round {
+    /// The members that were not asked, if all shards were ready.
+    ready_without: Option<Vec<NodeId>>,
+    unmarked: SlotSet,
+    /// The unreachable members that may have popped elements to put back.
+    pop_holders: BTreeSet<NodeId>,
+}
 
 /// Replies with the timestamp of the setting if that is in force, and else with 0.
 pub(crate) async fn query() -> ReplyResult {
-    let (deadline, mut marks) = (task::now().moment + QUERY_TIME_MAX, false);
+    let (deadline, mut ready_without) = (task::now().moment + QUERY_TIME_MAX, None);
     let setting = with_shard(|shard| shard.env.context.read_only);
     let is_current = || with_shard(|shard| shard.env.context.read_only == setting);
     while setting.is_on && is_current() && task::now().moment < deadline {
-        let unmarked = run_round(setting, marks).await;
-        if unmarked.as_ref().is_some_and(SlotSet::is_empty) && is_current() {
+        let round = run_round(setting, ready_without).await;
+        if round.ready_without.is_some() && round.unmarked.is_empty() && is_current() {
             return Ok(task::reply(|it| it.integer(setting.changed_at_millis.cast_signed())));
         }
-        // A marked slot takes no popped element back, so all shards must first be ready.
-        marks = unmarked.is_some();
-        wait::until_woken(task::now().moment + ROUND_INTERVAL).await;
+        ready_without = round.ready_without;
+        let interval =
+            if round.pop_holders.is_empty() { ROUND_INTERVAL } else { HELD_ROUND_INTERVAL };
+        wait::until_woken(task::now().moment + interval).await;
     }
     Ok(task::reply(|reply| reply.integer(0)))
 }
 
-/// Asks all reachable shards. Returns the slots without a marker; `None` if a shard is not ready.
-async fn run_round(setting: ReadOnlySetting, marks: bool) -> Option<SlotSet> {
-    let request = ShardMessage::CheckReadOnly { changed_at: setting.changed_at_millis, marks };
-    let (shards, mut unmarked) = (with_shard(|it| it.reachable_shards()), Some(SlotSet::all()));
-    call::shards(
-        &shards,
-        &request.encode(),
-        task::now().moment + ROUND_TIME_MAX,
-        |_, answer| match (decode_answer(answer), &mut unmarked) {
-            (Ok(ShardMessage::MarkedSlots(Some(marked))), Some(unmarked)) => {
-                unmarked.remove_all(&SlotSet::from_bitmap(&marked));
+/// Replies with the names of the unreachable members for which [`query`] waits.
+pub(crate) async fn list_pop_holders() -> ReplyResult {
+    let (setting, has_0_6) =
+        with_shard(|shard| (shard.env.context.read_only, shard.env.context.all_members_have_0_6()));
+    let holders = if setting.is_on && has_0_6 {
+        run_round(setting, None).await.pop_holders
+    } else {
+        BTreeSet::new()
+    };
+    let members = with_shard(|shard| shard.env.context.members.clone());
+    let nodes = members.nodes.iter().filter(|node| holders.contains(&node.id));
+    Ok(task::reply(|reply| {
+        reply.array(nodes.clone().count());
+        nodes.for_each(|node| reply.bulk(node.name.as_bytes()));
+    }))
+}
+
+/// Asks all reachable shards. A marked slot takes no popped element back, so they store markers
+/// only if the same shards were ready in the previous round.
+async fn run_round(setting: ReadOnlySetting, ready_without: Option<Vec<NodeId>>) -> Round {
+    let (shards, absent, can_use_receipts) =
+        with_shard(|it| (it.reachable_shards(), absent_members(it), can_use_receipts(it)));
+    let mut round =
+        Round { ready_without: None, unmarked: SlotSet::all(), pop_holders: BTreeSet::new() };
+    if !absent.is_empty() && !can_use_receipts {
+        return Round { pop_holders: absent.into_iter().collect(), ..round };
+    }
+    let (changed_at, marks) = (setting.changed_at_millis, ready_without.as_ref() == Some(&absent));
+    let request = ShardMessage::CheckReadOnly { changed_at, marks, absent: absent.clone() };
+    round.ready_without = Some(absent);
+    call::shards(&shards, &request.encode(), task::now().moment + ROUND_TIME_MAX, |_, answer| {
+        match decode_answer(answer) {
+            Ok(ShardMessage::MarkedSlots(Some(marked))) => {
+                return round.unmarked.remove_all(&SlotSet::from_bitmap(&marked));
             }
+            Ok(ShardMessage::PopHolders(nodes)) => round.pop_holders.extend(nodes),
             // A shard that is only slow may still have a popped element to put back.
-            _ => unmarked = None,
-        },
-    )
+            _ => {}
+        }
+        round.ready_without = None;
+    })
     .await;
-    unmarked
+    round
+}
+
+/// The members that this shard cannot reach, and whose processes may still run.
+fn absent_members(io: &ShardIo<'_>) -> Vec<NodeId> {
+    let members = &io.env.context.members;
+    let nodes = members.nodes.iter().map(|node| node.id);
+    nodes.filter(|node| !io.can_reach(*node) && !members.over.contains(node)).collect()
+}
+
+/// Whether the receipts tell which members hold popped elements, and all leaders look at them.
+fn can_use_receipts(io: &ShardIo<'_>) -> bool {
+    let context = &io.env.context;
+    context.members.supports(RELEASE_0_7) && !context.conditions.disks.has_member_before_0_7
+}
+
+/// The answer to `CheckReadOnly` of a shard that holds no popped element itself.
+pub(crate) fn check(
+    io: &mut ShardIo<'_>,
+    changed_at_millis: u64,
+    marks: bool,
+    absent: &[NodeId],
+) -> ShardMessage {
+    // A sender of release 0.6.0 would skip those members.
+    if !can_use_receipts(io) && !absent_members(io).is_empty() {
+        return ShardMessage::MarkedSlots(None);
+    }
+    let holders = pop_holders(io.slots, &io.env.context, changed_at_millis, absent);
+    if holders.is_empty() {
+        return ShardMessage::MarkedSlots(marked_slots(io.slots, io.env, changed_at_millis, marks));
+    }
+    ShardMessage::PopHolders(holders.into_iter().collect())
+}
+
+/// Those of `absent` that have not acknowledged a receipt in a led slot. A marker shows that they
+/// held no element when it was stored.
+fn pop_holders(
+    replicas: &Replicas,
+    context: &Context,
+    changed_at_millis: u64,
+    absent: &[NodeId],
+) -> BTreeSet<NodeId> {
+    let mut holders = BTreeSet::new();
+    let led_slots = context.counters.entry_and_byte_totals.led_slots();
+    for slot in led_slots.iter().take_while(|_| !absent.is_empty()) {
+        let mut tables = replicas.local_slots[replicas.slot_index(slot)].table.iter();
+        if let Some((_, table)) = tables.find(|(database, _)| *database == Database::SYSTEM)
+            && replicas.marker(context, slot).is_none_or(|(at, _)| at != changed_at_millis)
+        {
+            table.walk(&context.hasher, 0, |_, entry| {
+                holders.extend(unacknowledged_by(&entry).filter(|node| absent.contains(node)));
+                true
+            });
+        }
+    }
+    holders
 }
 
 /// A bitmap of the led slots with a durable marker. Stores further markers if it `marks`. `None`

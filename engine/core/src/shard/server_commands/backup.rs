@@ -13,8 +13,8 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::merge::MergeRequest;
 use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
 use piccolo_wal::cluster_backup::message::{
-    CLUSTER_QUERY, END_RESTORE, LOCATOR_QUERY, Operation, READ_ONLY_QUERY, Request, SETTINGS_QUERY,
-    STORE_SETTING,
+    CLUSTER_QUERY, END_RESTORE, LOCATOR_QUERY, Operation, POP_HOLDERS_QUERY, READ_ONLY_QUERY,
+    Request, SETTINGS_QUERY, STORE_SETTING,
 };
 
 use super::config;
@@ -62,6 +62,10 @@ impl ServerCommandCall<'_> {
                 return self.refuse(MEMBER_TOO_OLD_ERROR);
             }
             return self.begin_task(|| Task::new(OnDisconnect::Continue, read_only::query()));
+        }
+        if !restores && [args.get(1), args.get(2)] == POP_HOLDERS_QUERY {
+            return self
+                .begin_task(|| Task::new(OnDisconnect::Continue, read_only::list_pop_holders()));
         }
         if !restores && args.get(1) == CUT_ARGUMENT {
             return self.coordinate_cut(args.get(2));

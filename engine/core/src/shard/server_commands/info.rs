@@ -493,6 +493,7 @@ fn write_latencystats_section(
 
 fn write_cluster_section(&InfoInput { context, session, .. }: &InfoInput<'_>, text: &mut String) {
     field(text, "cluster_enabled", u8::from(session.listener_kind == ListenerKind::Cluster));
+    field(text, "piccolo_cache", u8::from(context.is_cache()));
     field(text, "piccolo_read_only", u8::from(context.read_only.is_on));
     field(text, "piccolo_slots_led", sum_over_shards(context, |s| s.slots_led.get()));
     field(text, "piccolo_slots_moving", sum_over_shards(context, |s| s.slots_moving.get()));

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_gossip::State::{Alive, Dead};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_6, SUPPORTED};
+use piccolo_schema::features::{RELEASE_0_6, RELEASE_0_7, SUPPORTED};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::slot_set::SlotSet;
 
@@ -14,7 +16,7 @@ use super::cluster::{A, B, C, Cluster, replies, requests, slot};
 use super::messaging::{call, read, submit};
 use super::transactions::{self, begin_increments};
 use crate::shard::context::settings::PipelineOrder;
-use crate::shard::features::read_only::marked_slots;
+use crate::shard::features::read_only::{check, marked_slots};
 use crate::shard::protocol::encode_command;
 use crate::shard::testing::{connect, exchange, pair};
 use crate::shard::{ConnectionId, Control, Members, PeerView, Shard};
@@ -106,6 +108,18 @@ fn mark(cluster: &mut Cluster, node: NodeId) -> SlotSet {
     let shard = cluster.shard(node);
     let slots = marked_slots(&mut shard.slots, &mut shard.env, ON.changed_at_millis, true);
     SlotSet::from_bitmap(&slots.unwrap())
+}
+
+/// The answer of the leader `A` to a node that cannot ask the `absent` members.
+fn check_without(cluster: &mut Cluster, absent: &[NodeId]) -> ShardMessage {
+    let Shard { clients, slots, env, .. } = cluster.shard(A);
+    check(&mut clients.io(slots, env), ON.changed_at_millis, false, absent)
+}
+
+/// Waits until every acknowledgment is due, and returns whether `A` would then wait for `C`.
+fn is_pop_holder(cluster: &mut Cluster) -> bool {
+    (0..4).for_each(|_| cluster.wait(Duration::from_secs(1)));
+    check_without(cluster, &[B, C]) == ShardMessage::PopHolders(vec![C])
 }
 
 #[test]
@@ -361,6 +375,54 @@ fn a_pop_whose_answer_was_lost_still_reaches_its_client() {
     }
     cluster.break_link(C, A);
     assert_eq!(read(cluster, client), "*2 $1 k $3 job");
+}
+
+#[test]
+fn an_absent_member_is_awaited_until_its_popped_element_is_delivered_or_put_back() {
+    for is_delivered in [false, true] {
+        let cluster = &mut Cluster::new();
+        let worker = cluster.client(C);
+        assert_eq!(call(cluster, worker, "RPUSH k job"), ":1");
+        submit(cluster, worker, "BLPOP k 0");
+        cluster.run();
+        adopt(cluster, A, ON);
+        assert!(is_pop_holder(cluster));
+        if is_delivered {
+            assert_eq!(read(cluster, worker), "*2 $1 k $3 job");
+        } else {
+            cluster.disconnect(worker);
+        }
+        assert!(!is_pop_holder(cluster));
+        let reader = cluster.client(A);
+        assert_eq!(call(cluster, reader, "LLEN k"), if is_delivered { ":0" } else { ":1" });
+    }
+}
+
+#[test]
+fn an_absent_member_is_not_awaited_for_a_slot_that_has_its_marker() {
+    let cluster = &mut Cluster::new();
+    let worker = cluster.client(C);
+    assert_eq!(call(cluster, worker, "RPUSH k job"), ":1");
+    assert_eq!(call(cluster, worker, "BLPOP k 0"), "*2 $1 k $3 job");
+    cluster.pause(requests(C, A));
+    adopt(cluster, A, ON);
+    assert!(is_pop_holder(cluster));
+    mark(cluster, A);
+    assert!(!is_pop_holder(cluster));
+}
+
+#[test]
+fn beside_a_member_of_release_0_6_no_shard_is_ready_while_any_member_is_absent() {
+    let cluster = &mut Cluster::new();
+    let is_ready = |it: &mut Cluster| check_without(it, &[]) != ShardMessage::MarkedSlots(None);
+    adopt(cluster, A, ON);
+    cluster.set_states(A, [Alive, Alive, Dead]);
+    cluster.close_link(A, C);
+    assert!(is_ready(cluster));
+    cluster.disable_feature(RELEASE_0_7);
+    assert!(!is_ready(cluster));
+    cluster.begin_shutdown(C);
+    assert!(is_ready(cluster));
 }
 
 #[test]

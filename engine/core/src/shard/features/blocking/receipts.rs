@@ -1,14 +1,19 @@
 //! Names the receipts of this shard's takes and returns, and acknowledges them. That frees the
-//! stored answer, and lets a kept receipt expire.
+//! stored answer, and lets a kept receipt expire. A pop is acknowledged only once its elements are
+//! delivered or back, so its receipt tells a cut-over whether to wait for an unreachable node.
 
-use std::collections::BTreeMap;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use piccolo_command::blocking::take::KEPT_RECEIPT_PREFIX;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
+use slab::Slab;
 
+use super::Waiter;
+use super::returns::{Returns, unsent_slots};
 use crate::shard::features::messaging::with_messaging;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::runtime::io::ShardIo;
@@ -86,10 +91,23 @@ impl Acknowledgments {
         }
     }
 
-    pub(super) fn tick(&mut self, io: &mut ShardIo<'_>) {
+    pub(super) fn tick(&mut self, io: &mut ShardIo<'_>, waiters: &Slab<Waiter>, returns: &Returns) {
         let now = io.now();
         if now.since(self.last_pass) >= PASS_INTERVAL && self.due.is_empty() {
-            let due = self.waiting.extract_if(.., |_, (_, at)| *at <= now);
+            let undelivered = LazyCell::new(|| {
+                let earlier = waiters.iter().flat_map(|(_, it)| &it.earlier_pops).map(|it| it.slot);
+                earlier
+                    .chain(returns.slots())
+                    .chain(unsent_slots(io.connections))
+                    .collect::<BTreeSet<_>>()
+            });
+            let may_hold_elements = |&(slot, id): &(Slot, ReceiptId)| {
+                let ReceiptId::Pop(waiter) = id else { return false };
+                waiters.get(waiter as usize).is_some_and(|it| it.pops_in == Some(slot))
+                    || undelivered.contains(&slot)
+            };
+            let due =
+                self.waiting.extract_if(.., |key, (_, at)| *at <= now && !may_hold_elements(key));
             self.due = due.map(|((slot, id), (number, _))| (slot, id, number)).collect();
             self.last_pass = now;
             let new_tasks = self.due.len().min(IN_FLIGHT_MAX - self.task_count);

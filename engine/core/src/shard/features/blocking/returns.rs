@@ -38,8 +38,8 @@ const OLD_LEADER_REPEAT_TIME_MAX: Duration =
 /// The most bytes of replies that are merged into one undo request.
 const MERGED_BYTES_MAX: usize = 4 << 20;
 
-/// Where popped elements go back: a database, a key, and a [`Popped::place`].
-type Destination = (Database, Vec<u8>, &'static [u8]);
+/// Where popped elements go back: a slot, a database, a key, and a [`Popped::place`].
+type Destination = (Slot, Database, Vec<u8>, &'static [u8]);
 
 /// The clients that must be disconnected now, so that the elements in their outboxes are put back
 /// before the node exits, or before the data of a read-only cluster is final.
@@ -57,8 +57,13 @@ pub(crate) fn overdue_readers(connections: &Connections, context: &Context) -> V
 
 /// The number of pops whose replies are in the outboxes of clients.
 pub(crate) fn unsent_pop_count(connections: &Connections) -> usize {
+    unsent_slots(connections).count()
+}
+
+/// The slot of each of those pops.
+pub(super) fn unsent_slots(connections: &Connections) -> impl Iterator<Item = Slot> {
     let unsent = connections.iter().filter_map(|it| it.session.unsent_pops.as_ref());
-    unsent.map(|it| it.pops.len()).sum()
+    unsent.flat_map(|it| &it.pops).map(|(_, popped)| popped.slot)
 }
 
 /// What is needed to undo a pop.
@@ -89,7 +94,7 @@ impl Popped {
 
     fn destination(&self) -> Destination {
         let key = key_and_elements(&self.reply).first().copied().unwrap_or_default();
-        (self.database, key.to_vec(), self.place)
+        (self.slot, self.database, key.to_vec(), self.place)
     }
 
     /// Removes the first pops of one destination's queue, which has the latest pop first, and
@@ -177,6 +182,11 @@ impl Returns {
     /// The number of destinations whose pops are still to be undone.
     pub(super) fn count(&self) -> usize {
         self.waiting.len()
+    }
+
+    /// The slots of those destinations.
+    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.waiting.keys().map(|(slot, ..)| *slot)
     }
 
     pub(super) fn observe_members(&mut self, members: &Members) {
