@@ -1,6 +1,8 @@
 """The examples of the manual. `docs/internals/testing.md` names those that other tests run."""
 
+import os
 import re
+from pathlib import Path
 
 from tests.harness.project import ROOT
 from tests.harness.waiting import PATIENCE
@@ -24,6 +26,27 @@ import {{ createClient, createCluster }} from "redis";
 {}
 process.exit(0);
 """
+CLUSTER_DATA = """\
+EVAL "for n = 1, 300 do redis.call('SET', 'key:' .. n, n) end" 0
+SET "timed key" v EXAT 9000000000
+HSET hash f v
+RPUSH list a b
+SADD set a
+ZADD sorted 1.5 a
+XADD stream 1-1 f v
+XGROUP CREATE stream group 0
+FUNCTION LOAD "#!lua name=l\\nredis.register_function('one', function() return 1 end)"
+"""
+CLUSTER_READS = (
+    "GET key:300",
+    "GET 'timed key'",
+    "EXPIRETIME 'timed key'",
+    "HGETALL hash",
+    "LRANGE list 0 -1",
+    "SMEMBERS set",
+    "ZRANGE sorted 0 -1 WITHSCORES",
+    "XREADGROUP GROUP group c STREAMS stream '>'",
+)
 
 
 def test_each_client_connects_and_counts(reader):
@@ -109,6 +132,46 @@ def test_redis_takes_over_from_a_running_cluster(reader):
     reader.types(read_only)
     assert mover.wait(PATIENCE) == 0, reader.types("cat log")
     assert reader.types("redis-cli GET k") == "v"
+
+
+def test_redis_starts_on_the_users_of_the_source(reader):
+    write = examples("operations/moving-out.md#moving-while-the-application-runs")[2]
+    reader.starts("piccolo serve --create")
+    rules = "on >p %R~* +@read +piccolo.backup -piccolo.getmeta +info".replace(" ", "' '")
+    reader.types(f"redis-cli -e -p 7379 ACL SETUSER mover '{rules}' '(+piccolo.backup ~a +set)'")
+    reader.types(write)
+    reader.starts("redis-server --aclfile users.acl", ready="redis-cli PING")
+    assert reader.types("redis-cli --user mover --pass p SET a 1") == "OK"
+
+
+def test_a_valkey_cluster_is_loaded_from_an_export(reader, monkeypatch):
+    monkeypatch.setenv("PATH", str(Path(os.environ["PICCOLO_VALKEY"]).parent), prepend=os.pathsep)
+    (block,) = examples("operations/moving-out.md#loading-a-redis-cluster")
+    export, serve, move, copy_libraries, count = block.splitlines()
+    ports = (7001, 7002, 7003)
+    for port in ports:
+        flags = f"--port {port} --cluster-enabled yes --cluster-config-file {port}.conf --save ''"
+        reader.starts(f"valkey-server {flags}", ready=f"valkey-cli -p {port} PING")
+    addresses = " ".join(f"127.0.0.1:{port}" for port in ports)
+    reader.types(f"valkey-cli --cluster create {addresses} --cluster-yes")
+    for port in ports:
+        reader.awaits(f"valkey-cli -p {port} CLUSTER INFO | grep cluster_state:ok")
+    reader.starts("piccolo serve --create")
+    reader.types(f"valkey-cli -e -p 7379 <<'END'\n{CLUSTER_DATA}\nEND")
+
+    refusal = "piccolo import redis://127.0.0.1:7379 --to 127.0.0.1:7001 2>&1 || test $? = 2"
+    assert "unsupported as a target" in reader.types(refusal)
+    reader.types(export)
+    reader.starts(serve, ready="valkey-cli -e -p 7000 DBSIZE")
+    reader.types(move)
+    reader.types(f"{copy_libraries} | cat -v")
+    assert reader.types(count) == "0"
+    counts = [int(reader.types(f"valkey-cli -p {port} DBSIZE")) for port in ports]
+    assert all(counts) and sum(counts) == 306
+    for read in CLUSTER_READS:
+        expected = reader.types(f"valkey-cli -e -p 7379 {read}")
+        assert reader.types(f"valkey-cli -e -c -p 7001 {read}") == expected
+    assert [reader.types(f"valkey-cli -p {port} FCALL one 0") for port in ports] == ["1"] * 3
 
 
 def test_keys_go_back_to_redis(reader):

@@ -74,6 +74,9 @@ fn a_stream_goes_back_to_redis_unless_restore_is_refused() {
     redis.run_commands("CONFIG SET proto-max-bulk-len 1mb");
     let add = [vec!["XADD", "s", "*"], vec!["f"; 40_000]].concat();
     (0..3).for_each(|_| assert_eq!(node.connect().call(&add).error(), None));
+    assert_output(&mut command, 1, "which need Redis 8.8");
+    let add = ["XADD", "s", "*", "f", &"v".repeat(600_000)];
+    (0..2).for_each(|_| assert_eq!(node.connect().call(&add).error(), None));
     assert_output(&mut command, 1, "too large for one RESTORE");
     redis.run_commands("ACL SETUSER default resetkeys");
     assert_output(&mut command, 1, "refused: NOPERM");

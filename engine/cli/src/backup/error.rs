@@ -39,8 +39,8 @@ pub enum BackupError {
     Restarts(Slot),
     /// A slot is in another era or cluster than when the backup began.
     #[error(
-        "slot {0} lost a majority of its replicas meanwhile, or the cluster was created again, and \
-         may have lost writes"
+        "slot {0} may have lost writes meanwhile: its node in a cache has failed, or most of its \
+         replicas have, or the cluster was created again"
     )]
     Recovered(Slot),
     /// No attempt at a cut succeeded for this many seconds.

@@ -330,12 +330,13 @@ struct SlotStarts {
     eras: Vec<Option<Vec<u8>>>,
     /// The streams in which each slot has started since the last cut.
     streams: Vec<Vec<u64>>,
+    accepts_new_eras: bool,
 }
 
 impl SlotStarts {
     fn new() -> Self {
         let count = Slot::COUNT.into();
-        Self { eras: vec![None; count], streams: vec![Vec::new(); count] }
+        Self { eras: vec![None; count], streams: vec![Vec::new(); count], accepts_new_eras: false }
     }
 
     fn add(&mut self, stream: u64, start: &Piece<'_>) -> Result<(), BackupError> {
@@ -343,7 +344,7 @@ impl SlotStarts {
         let era = self.eras[index].get_or_insert_with(|| start.records.to_vec());
         let streams = &mut self.streams[index];
         streams.push(stream);
-        if era != start.records {
+        if era != start.records && !self.accepts_new_eras {
             Err(BackupError::Recovered(start.slot))
         } else if streams.len() > STARTS_PER_SLOT_MAX {
             Err(BackupError::Restarts(start.slot))

@@ -128,7 +128,7 @@ pub enum FollowError {
     #[error("the target was also in use by another --follow, so it may have applied writes twice")]
     SharedTarget,
     /// The target has evicted keys.
-    #[error("the target has evicted keys: raise --max-memory, or add nodes")]
+    #[error("the target has evicted keys: raise its maxmemory")]
     Evicted,
     /// The key counts differ at the cut-over.
     #[error(
@@ -167,6 +167,10 @@ pub enum FollowError {
     )]
     #[doc(hidden)]
     TargetKeepsChanging,
+    /// The cut-over has waited for `--wait` seconds, because of the members that this describes.
+    #[error("the cut-over cannot end, because {0}")]
+    #[doc(hidden)]
+    AbsentMembers(String),
 }
 
 impl FollowError {

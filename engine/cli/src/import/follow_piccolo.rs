@@ -6,8 +6,10 @@
 //! repeated, and the two sides may map keys to slots in different ways. The `audit` finds what no
 //! mark explains, with the help of `tracking` at the target.
 
+mod absent_members;
 mod audit;
 mod changes;
+mod clocks;
 mod copier;
 mod elements;
 mod large_keys;

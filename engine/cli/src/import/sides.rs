@@ -52,13 +52,23 @@ impl Sides {
 
     /// A database in `--to` implies the source's database 0. Fails if that would skip other keys.
     pub(super) fn check_no_database_is_skipped(&self, source: &Info) -> Result<(), ImportError> {
-        let is_implied = self.source.database.is_none() && self.target.database.is_some();
-        if is_implied && source.key_counts_by_database().any(|(it, keys)| it != 0 && keys > 0) {
-            let why = "has keys outside database 0: remove the database from --to to take all, \
-                       or choose one with --database";
-            return Err(self.source.unusable_error(why));
+        let has_others = source.key_counts_by_database().any(|(it, keys)| it != 0 && keys > 0);
+        if self.implies_database() && has_others {
+            Err(self.skipped_database_error())
+        } else {
+            Ok(())
         }
-        Ok(())
+    }
+
+    pub(super) fn implies_database(&self) -> bool {
+        self.source.database.is_none() && self.target.database.is_some()
+    }
+
+    pub(super) fn skipped_database_error(&self) -> ImportError {
+        self.source.unusable_error(
+            "has keys outside database 0: remove the database from --to to take all, or choose \
+             one with --database",
+        )
     }
 
     pub(super) fn open_target(&self) -> Result<Target, ImportError> {

@@ -30,12 +30,21 @@ use super::remote::socket::{Request, encode_command, is_error};
 /// The number of commands at which a batch is sent. It is sent whole before any reply is read, so
 /// this is half of a node's pipeline limit.
 const BATCH_COMMANDS_TARGET: usize = 2048;
+/// The default of Redis' `proto-max-bulk-len`.
+const REDIS_BULK_BYTES_MAX: usize = 512 << 20;
+const PICCOLO_CLUSTER_PORT: &str =
+    "is a cluster port: give --to the client port, which accepts all keys";
+const REDIS_CLUSTER: &str = "is a node of a Redis or Valkey Cluster, which is unsupported as a \
+    target: load that cluster from the file of `piccolo export` (see \
+    docs/operations/moving-out.md#loading-a-redis-cluster)";
 
 /// The node that an import writes to, and the batch of commands that is not sent yet.
 pub(crate) struct Target {
     pub(crate) summary: Summary,
-    /// The longest string that the target accepts. Queried in advance, since sending a longer one
+    /// The longest argument that the target accepts. Queried in advance, since sending a longer one
     /// would just close the connection.
+    argument_bytes_max: usize,
+    /// The same, but at most the longest value of Piccolo, which bounds what an import reads.
     pub(crate) string_bytes_max: usize,
     /// Nothing is written while this is set.
     pub(crate) is_dry_run: bool,
@@ -72,10 +81,12 @@ impl Target {
         let mut connection = RetryingConnection::new(address, timeout);
         let info_at_start = Info::fetch(&mut connection)?;
         if info_at_start.is_cluster() {
-            let why = "is a cluster port: give --to the client port, which accepts all keys";
+            let why = if info_at_start.is_piccolo() { PICCOLO_CLUSTER_PORT } else { REDIS_CLUSTER };
             return Err(connection.address.unusable_error(why));
         }
-        let string_bytes_max = string_bytes_max(&mut connection)?;
+        let default =
+            if info_at_start.is_piccolo() { VALUE_BYTES_MAX } else { REDIS_BULK_BYTES_MAX };
+        let argument_bytes_max = query_argument_bytes_max(&mut connection)?.unwrap_or(default);
         let mut databases = info_at_start.database_count();
         if !info_at_start.is_piccolo() {
             let reply = connection.call(&[b"CONFIG", b"GET", b"databases"])?;
@@ -84,7 +95,8 @@ impl Target {
         let (summary, batch, batch_command_count, batch_bytes) = Default::default();
         Ok(Self {
             summary,
-            string_bytes_max,
+            argument_bytes_max,
+            string_bytes_max: argument_bytes_max.min(VALUE_BYTES_MAX),
             is_dry_run: false,
             stream_support: None,
             stores_type: BTreeMap::new(),
@@ -203,7 +215,7 @@ impl Target {
                 return Err(ImportError::Changed(target, "was restarted"));
             }
             self.summary.notes.insert("the target was restarted during the import".into());
-        } else if now.evicted_key_count() != self.info_at_start.evicted_key_count() {
+        } else if now.has_evicted_since(&self.info_at_start) {
             self.summary
                 .notes
                 .insert("the target is full, and has evicted keys to make room".into());
@@ -313,12 +325,27 @@ impl KeySink for Target {
     fn summary(&mut self) -> &mut Summary {
         &mut self.summary
     }
+
+    fn skip(&mut self, reason: SkipReason) {
+        let is_limit_of_redis =
+            |bytes| !self.info_at_start.is_piccolo() && bytes == self.argument_bytes_max;
+        let reason = match reason {
+            SkipReason::TooLong(bytes) if is_limit_of_redis(bytes) => {
+                SkipReason::AboveBulkLength(bytes)
+            }
+            other => other,
+        };
+        self.summary.count_skipped_keys(reason, 1);
+    }
 }
 
 /// The longest argument that the server accepts, or the default if it does not tell.
 pub(crate) fn string_bytes_max(server: &mut RetryingConnection) -> Result<usize, ImportError> {
-    let limit = parse_config_number(&server.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?);
-    Ok(limit.unwrap_or(usize::MAX).min(VALUE_BYTES_MAX))
+    Ok(query_argument_bytes_max(server)?.unwrap_or(usize::MAX).min(VALUE_BYTES_MAX))
+}
+
+fn query_argument_bytes_max(server: &mut RetryingConnection) -> Result<Option<usize>, ImportError> {
+    Ok(parse_config_number(&server.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?))
 }
 
 /// The number in a reply to `CONFIG GET`.

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use piccolo_schema::ids::{ClusterId, Slot};
 use piccolo_wal::cluster_backup::message::HOLD_LEASE;
 
 use super::follow::LEASE_MIN;
@@ -25,13 +26,22 @@ pub(crate) struct Watcher<'a, S: PieceSink> {
     lease: Duration,
     /// Each stream of the last cut, with the bitmap of its slots.
     streams: Vec<(u64, Vec<u8>)>,
+    /// The cluster that must stay the same, if the eras of its slots need not.
+    cluster: Option<ClusterId>,
 }
 
 impl<'a, S: PieceSink> Watcher<'a, S> {
     /// `path` is for messages about the sink.
     pub(crate) fn start(node: &'a mut Node, sink: S, path: &'a Path) -> Result<Self, BackupError> {
         let backup = Backup::start(node, sink, path, true)?;
-        Ok(Self { backup, lease: LEASE_MIN, streams: Vec::new() })
+        Ok(Self { backup, lease: LEASE_MIN, streams: Vec::new(), cluster: None })
+    }
+
+    /// Takes a slot that was recreated empty for one that has a new leader, as suits a cache.
+    pub(crate) fn accept_lost_slots(&mut self) -> Result<(), BackupError> {
+        self.cluster = self.backup.node.cluster()?;
+        self.backup.starts.accepts_new_eras = self.cluster.is_some();
+        Ok(())
     }
 
     /// Reads once from each shard, so that its queue does not overflow. Returns whether a shard has
@@ -44,9 +54,12 @@ impl<'a, S: PieceSink> Watcher<'a, S> {
 
     /// Reads up to a new cut, and returns the sink. Later changes go to `next_sink`.
     pub(crate) fn cut(&mut self, next_sink: S) -> Result<(Cut, S), BackupError> {
-        let Self { backup, lease, .. } = self;
+        let Self { backup, lease, cluster, .. } = self;
         backup.deadline = Deadline::after(backup.node.timeout + HOLD_LEASE);
         let libraries = backup.read_until_cut(|backup| backup.coordinated_cut(lease))?;
+        if cluster.is_some() && backup.node.cluster()?.is_some_and(|it| Some(it) != *cluster) {
+            return Err(BackupError::Recovered(Slot::default()));
+        }
         let streams = backup.reports().map(|it| (it.stream, it.slots.to_bitmap())).collect();
         let cut = Cut {
             libraries,

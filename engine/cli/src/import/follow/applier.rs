@@ -26,7 +26,7 @@ pub(super) struct Applier {
     pub(super) control: RetryingConnection,
     writer: Writer,
     lock: TargetLock,
-    /// The target's `INFO` when it was last empty.
+    /// The target's `INFO` at the last check.
     baseline: Info,
     string_bytes_max: usize,
     /// The replies of `FUNCTION LOAD`, which name the copied libraries.
@@ -136,9 +136,10 @@ impl Applier {
         if info.run_id() != self.baseline.run_id() {
             return Err(FollowError::Diverged("the target was restarted".into()));
         }
-        if info.evicted_key_count() != self.baseline.evicted_key_count() {
+        if info.has_evicted_since(&self.baseline) {
             return Err(FollowError::Evicted);
         }
+        self.baseline = info;
         self.lock.renew(&mut self.control)
     }
 

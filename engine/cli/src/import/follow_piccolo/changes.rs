@@ -36,11 +36,12 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    pub(super) fn start(sides: &Sides) -> Self {
+    pub(super) fn start(sides: &Sides, is_cache: bool) -> Self {
         let mut node = Node::known_source(sides.source.clone(), sides.timeout);
         let ((requests, requested), (finished, batches)) = (mpsc::channel(), mpsc::channel());
         thread::spawn(move || {
-            if let Err(error) = watch(&mut node, &std::env::temp_dir(), &requested, &finished) {
+            let directory = std::env::temp_dir();
+            if let Err(error) = watch(&mut node, is_cache, &directory, &requested, &finished) {
                 drop(finished.send(Err(error)));
             }
         });
@@ -73,6 +74,7 @@ impl Drop for Changes {
 
 fn watch(
     node: &mut Node,
+    is_cache: bool,
     directory: &Path,
     requested: &Receiver<()>,
     finished: &Sender<Result<Batch, BackupError>>,
@@ -81,6 +83,9 @@ fn watch(
     let new_writer =
         || temporary::file(directory).map(BufWriter::new).map(MarkWriter::new).map_err(write_error);
     let mut watcher = Watcher::start(node, new_writer()?, directory)?;
+    if is_cache {
+        watcher.accept_lost_slots()?;
+    }
     let mut has_more = false;
     loop {
         match requested.recv_timeout(if has_more { Duration::ZERO } else { IDLE_READ_INTERVAL }) {

@@ -8,7 +8,8 @@ use piccolo_text::plural::count_phrase;
 
 use super::large_keys::{LargeKeys, Plan};
 use super::marks::{Key, Part};
-use super::{describe_key, elements, now, ranges};
+use super::{clocks, describe_key, elements, now, ranges};
+use crate::deadline::Deadline;
 use crate::import::error::{FollowError, ImportError};
 use crate::import::keys::KeySink as _;
 use crate::import::keys::summary::Summary;
@@ -26,6 +27,8 @@ pub(super) const PAGE_KEYS: usize = 1000;
 /// A torn read can give a value that the target refuses, and a target that restarts loses parts.
 const ATTEMPTS_PER_KEY: usize = 3;
 const NAMED_KEYS_MAX: usize = 20;
+/// A clock may step and return within one long round.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Is told how many keys were just copied, and may stop the command.
 pub(super) type OnProgress<'a> = &'a mut dyn FnMut(usize) -> Result<(), FollowError>;
@@ -45,6 +48,7 @@ pub(super) struct Copier {
     dirty_parts: BTreeSet<(Key, Part)>,
     dirty_bytes: usize,
     unfit_keys: BTreeSet<Key>,
+    next_clock_check: Deadline,
 }
 
 impl Copier {
@@ -67,6 +71,7 @@ impl Copier {
             dirty_parts: BTreeSet::new(),
             dirty_bytes: 0,
             unfit_keys: BTreeSet::new(),
+            next_clock_check: Deadline::after(CLOCK_CHECK_INTERVAL),
         }
     }
 
@@ -106,9 +111,17 @@ impl Copier {
             if self.try_copy(page)?.is_some() {
                 page.iter().try_for_each(|key| self.copy_or_name(key))?;
             }
+            if self.next_clock_check.remaining().is_none() {
+                self.check_clocks()?;
+            }
             on_progress(page.len())?;
         }
         Ok(())
+    }
+
+    pub(super) fn check_clocks(&mut self) -> Result<(), FollowError> {
+        self.next_clock_check = Deadline::after(CLOCK_CHECK_INTERVAL);
+        clocks::check(&mut self.source, &mut self.target.connection)
     }
 
     /// Fails if the target has refused any key.

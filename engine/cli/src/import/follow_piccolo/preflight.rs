@@ -1,11 +1,13 @@
-//! The checks of both sides before anything is written.
+//! The checks of both sides before anything is written. The rounds repeat those whose result can
+//! change without making a command fail.
 
 use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 use piccolo_wal::cluster_backup::message::{READ_ONLY_QUERY, SETTINGS_QUERY};
 
+use super::{absent_members, clocks};
 use crate::import::error::ImportError;
-use crate::import::progress::{print_line, unix_millis};
+use crate::import::progress::print_line;
 use crate::import::remote::address::Address;
 use crate::import::remote::connection::RetryingConnection;
 use crate::import::remote::content::property;
@@ -15,7 +17,6 @@ use crate::import::remote::socket::{
 };
 use crate::import::sides::{Databases, Sides};
 use crate::import::target_cluster::Target;
-use crate::import::verify::CLOCK_SKEW_MILLIS_MAX;
 
 /// Stands for a key in the commands below.
 const KEY: &str = "piccolo:import:probe";
@@ -73,24 +74,46 @@ pub(super) fn check(
     if source_info.is_cluster() {
         return Err(source.address.unusable_error("is a cluster port: give the client port"));
     }
-    if source_info.is_same_server_or_cluster(target_info) {
-        let why = "the source and the target are the same server, or nodes of one cluster";
-        return Err(ImportError::Usage(why));
-    }
-    if target_info.major_version() < Some(7) {
-        return Err(target.address.unusable_error("is too old: --follow needs Redis 7.0 or later"));
-    }
+    check_target_server(&target.address, target_info, source_info)?;
     check_is_one_cluster(&sides.source, source_info, sides)?;
     check_is_one_cluster(&sides.target, target_info, sides)?;
     sides.check_no_database_is_skipped(source_info)?;
     check_source(source, sides)?;
     check_target(target, sides)?;
-    check_clocks(source, target)?;
+    if let Some(clocks) = clocks::describe_skew(source, target)? {
+        return Err(ImportError::Unfit(
+            clocks,
+            "so keys would expire at other times: synchronize them",
+        ));
+    }
     sides.check_target_is_empty(target, target_info)?;
     if target_info.is_piccolo() {
         warn_about_mapping(source, target)?;
     }
+    absent_members::warn_unless_reported(source)
+}
+
+/// Checks the server that answers at the target's address.
+pub(super) fn check_target_server(
+    address: &Address,
+    target: &Info,
+    source: &Info,
+) -> Result<(), ImportError> {
+    if source.is_same_server_or_cluster(target) {
+        let why = "the source and the target are the same server, or nodes of one cluster";
+        return Err(ImportError::Usage(why));
+    }
+    if target.major_version() < Some(7) {
+        return Err(address.unusable_error("is too old: --follow needs Redis 7.0 or later"));
+    }
     Ok(())
+}
+
+/// Returns once the target's address leads to a server that accepts writes. The command changes
+/// nothing, since its options contradict each other.
+pub(super) fn await_master(target: &mut RetryingConnection) -> Result<(), ImportError> {
+    debug_assert!(target.reconnects_if_read_only);
+    target.call(&[b"PEXPIREAT", KEY.as_bytes(), b"1", b"NX", b"XX"]).map(drop)
 }
 
 /// After a failover to another server, a repair would delete that server's keys.
@@ -163,29 +186,6 @@ fn refuse_any<'a>(
         format!("{} refused: {}", server.address, status_or_error_text(reply)),
         advice,
     ))
-}
-
-/// Keys are copied with their absolute expiry times, and this process skips expired ones.
-fn check_clocks(
-    source: &mut RetryingConnection,
-    target: &mut RetryingConnection,
-) -> Result<(), ImportError> {
-    // How far a clock is ahead of this machine's: the greatest lower and the least upper bound.
-    let (mut latest, mut earliest) = (0, 0);
-    for server in [source, target] {
-        let (before, time, after) =
-            (unix_millis(), Info::fetch(server)?.unix_millis(), unix_millis());
-        if let Some(time) = time {
-            (latest, earliest) = (latest.max(time - after), earliest.min(time - before));
-        }
-    }
-    if latest - earliest <= CLOCK_SKEW_MILLIS_MAX {
-        return Ok(());
-    }
-    let millis = latest - earliest;
-    let clocks =
-        format!("the clocks of the source, the target and this machine are {millis} ms apart,");
-    Err(ImportError::Unfit(clocks, "so keys would expire at other times: synchronize them"))
 }
 
 fn warn_about_mapping(

@@ -8,17 +8,19 @@ use piccolo_resp::value;
 use piccolo_text::plural::count_phrase;
 use piccolo_wal::cluster_backup::message::READ_ONLY_QUERY;
 
+use super::absent_members::AbsentMembers;
 use super::audit::Audit;
 use super::changes::{Batch, Changes};
 use super::copier::Copier;
 use super::libraries::Libraries;
 use super::status::Status;
 use super::tracking::Tracking;
-use super::{Options, marks, now};
+use super::{Options, marks, now, preflight};
 use crate::deadline::{Deadline, pause};
 use crate::import::error::{FollowError, ImportError};
 use crate::import::follow::UNANSWERED_WRITE_TIME_MAX;
 use crate::import::progress::{Progress, print_line};
+use crate::import::remote::bulk::database_size;
 use crate::import::remote::info::Info;
 use crate::import::remote::metadata;
 use crate::import::sides::{Databases, Sides};
@@ -43,7 +45,8 @@ const REPAIRS_PER_CUT_OVER_MAX: u32 = 30;
 pub(super) struct Session<'a> {
     sides: &'a Sides,
     options: Options,
-    source_database_count: u64,
+    /// The source's `INFO` at the start.
+    source_info: Info,
     lock: TargetLock,
     pub(super) copier: Copier,
     audit: Audit,
@@ -51,8 +54,10 @@ pub(super) struct Session<'a> {
     status: Status,
     /// `None` if the target refuses it.
     tracking: Option<Tracking>,
-    /// The target's `INFO`, and the number of the socket that writes, when tracking began.
+    /// The target's `INFO`, and the number of the socket that writes, at the last check.
     baseline: (Info, u64),
+    /// Whether the target's counter or its tracking shows every eviction.
+    notices_evictions: bool,
     /// The target's flushes and swaps. Tracking reports no `SWAPDB`.
     database_change_count: u64,
     /// The source's number for the time in which it is read-only.
@@ -63,6 +68,7 @@ pub(super) struct Session<'a> {
     is_cutting_over: bool,
     /// How many repairs this cut-over has started, and `--wait` after the first of them.
     repairs_in_cut_over: Option<(u32, Deadline)>,
+    absent_members: AbsentMembers,
 }
 
 impl<'a> Session<'a> {
@@ -76,12 +82,12 @@ impl<'a> Session<'a> {
         let audit = Audit::new(have_metadata(&mut copier.source, target)?);
         let baseline = (Info::fetch(target)?, target.socket_count);
         let database_change_count = Info::fetch_database_change_count(target)?;
-        let source_database_count = Info::fetch(&mut copier.source)?.database_count() as u64;
+        let source_info = Info::fetch(&mut copier.source)?;
         let (libraries, status) = (Libraries::default(), Status::new());
         let mut session = Self {
             sides,
             options,
-            source_database_count,
+            source_info,
             lock,
             copier,
             audit,
@@ -89,11 +95,13 @@ impl<'a> Session<'a> {
             status,
             tracking: None,
             baseline,
+            notices_evictions: false,
             database_change_count,
             read_only_period: None,
             is_read_only_pending: false,
             is_cutting_over: false,
             repairs_in_cut_over: None,
+            absent_members: AbsentMembers::default(),
         };
         session.start_tracking()?;
         // Again, since only later keys of other clients are reported.
@@ -103,10 +111,11 @@ impl<'a> Session<'a> {
 
     /// Returns the number of keys of the source at the cut-over.
     pub(super) fn run(&mut self) -> Result<u64, FollowError> {
-        let changes = Changes::start(self.sides);
+        let changes = Changes::start(self.sides, self.source_info.is_cache());
         loop {
             let (start, period) = (now(), self.query_read_only()?);
             let begins_cut_over = self.set_read_only_period(period);
+            self.check_absent_members()?;
             let batch = changes.next_batch(|| self.status.check_signals())?;
             let key_count = batch.cut.key_count;
             self.copy_batch(batch)?;
@@ -135,6 +144,10 @@ impl<'a> Session<'a> {
     fn confirm_end(&mut self, changes: &Changes) -> Result<bool, FollowError> {
         // Only a cut reports that the source has lost writes while it was being read.
         let batch = changes.next_batch(|| self.status.check_signals())?;
+        // A cache reports that as a new scan. A key may have been lost while it was half copied.
+        if self.source_info.is_cache() && batch.databases_with_unmarked_deletions != 0 {
+            return self.copy_batch(batch).map(|()| false);
+        }
         for _ in 0..LAST_CHECK_ATTEMPTS_MAX {
             // Tracking does not cover libraries.
             self.libraries.copied = None;
@@ -184,6 +197,14 @@ impl<'a> Session<'a> {
         }
     }
 
+    fn check_absent_members(&mut self) -> Result<(), FollowError> {
+        if self.is_read_only_pending {
+            return self.absent_members.check(&mut self.copier.source, self.sides.timeout);
+        }
+        self.absent_members = AbsentMembers::default();
+        Ok(())
+    }
+
     /// Returns whether a cut-over has begun.
     fn set_read_only_period(&mut self, period: Option<i64>) -> bool {
         let is_cutting_over = period.is_some() || self.is_read_only_pending;
@@ -227,11 +248,14 @@ impl<'a> Session<'a> {
             progress.advance(keys, keys as u64);
             status.check_signals()
         };
+        let mut skipped_databases = BTreeSet::new();
         for _ in 0..batch.mark_count {
             let (key, part) = marks::read(&mut batch.marks).map_err(FollowError::TemporaryFile)?;
             if sides.databases().target_of(key.0).is_some() {
                 audit.on_mark(&key, copier);
                 copier.mark(key, part);
+            } else if sides.implies_database() {
+                skipped_databases.insert(key.0);
             }
             if copier.is_full() {
                 copier.copy(&mut on_progress)?;
@@ -244,6 +268,17 @@ impl<'a> Session<'a> {
         copier.check_all_fit()?;
         if std::mem::take(&mut copier.is_first_copy) && self.options.verifies {
             audit.start_comparison(&copier.databases);
+        }
+        self.check_are_empty(skipped_databases)
+    }
+
+    /// Fails if these databases of the source, which the operator has not excluded, have keys.
+    fn check_are_empty(&mut self, databases: BTreeSet<u64>) -> Result<(), FollowError> {
+        for database in databases {
+            self.copier.source.select(database);
+            if database_size(&mut self.copier.source)? > 0 {
+                return Err(unmet(&self.sides.skipped_database_error()));
+            }
         }
         Ok(())
     }
@@ -266,18 +301,52 @@ impl<'a> Session<'a> {
         self.copier.check_all_fit()
     }
 
+    fn check_source_and_clocks(&mut self) -> Result<(), FollowError> {
+        let source = Info::fetch_server(&mut self.copier.source)?;
+        if source.is_in_other_cluster_than(&self.source_info) {
+            let why = "the source's address leads to another cluster, or its keys were lost";
+            return Err(FollowError::Diverged(why.into()));
+        }
+        self.copier.check_clocks()
+    }
+
+    /// The target's `INFO`, if it still passes the checks of the start.
+    fn fetch_checked_target_info(&mut self) -> Result<Info, FollowError> {
+        let target = &mut self.copier.target.connection;
+        let mut info = Info::fetch(target)?;
+        // Its master would replace its keys.
+        if info.is_replica() {
+            preflight::await_master(target)?;
+            info = Info::fetch(target)?;
+        }
+        preflight::check_target_server(&target.address, &info, &self.source_info)
+            .map_err(|it| unmet(&it))?;
+        self.check_evictions_are_noticed(&info).map_err(|it| unmet(&it))?;
+        Ok(info)
+    }
+
+    fn check_evictions_are_noticed(&self, target: &Info) -> Result<(), ImportError> {
+        if target.may_evict() && !self.notices_evictions {
+            let why = "could evict keys unnoticed: set its maxmemory-policy to noeviction, or use \
+                       0.6.0 or later there, with CLIENT TRACKING and without a load balancer";
+            return Err(self.copier.target.connection.address.unusable_error(why));
+        }
+        Ok(())
+    }
+
     /// Looks for changes that the target has had since the last call, other than the import's.
     /// Returns how long it has taken to compare the reported keys with the source's.
     fn check_target(&mut self) -> Result<Duration, FollowError> {
+        self.check_source_and_clocks()?;
         self.lock.renew(&mut self.copier.target.connection)?;
         let names = self.tracking.as_mut().map_or(Some(BTreeSet::new()), Tracking::take);
-        let info = Info::fetch(&mut self.copier.target.connection)?;
+        let info = self.fetch_checked_target_info()?;
         let (baseline, socket) = &self.baseline;
         let is_same_process = info.run_id() == baseline.run_id();
-        if is_same_process && info.evicted_key_count() != baseline.evicted_key_count() {
+        if is_same_process && info.has_evicted_since(baseline) {
             return Err(FollowError::Evicted);
         }
-        let (socket, start) = (*socket, now());
+        let (was_reset, socket, start) = (info.was_reset_since(baseline), *socket, now());
         if let Some(names) = &names {
             for database in self.databases(&info) {
                 let keys: Vec<_> = names.iter().map(|name| (database, name.clone())).collect();
@@ -293,11 +362,14 @@ impl<'a> Session<'a> {
             self.copier.target.connection.socket_count != socket || !is_same_process;
         let cause = if has_reconnected {
             "the connection to the target was lost"
+        } else if was_reset {
+            "the target's statistics were reset, which may hide an eviction or a SWAPDB"
         } else if has_changed_databases {
             "the target's count of FLUSHDB, FLUSHALL and SWAPDB calls has changed"
         } else if names.is_none() {
             "the target may have changed any key, as after FLUSHDB, many writes or a node's failure"
         } else {
+            self.baseline.0 = info;
             return Ok(comparison_time);
         };
         print_line(&format!("{cause}: comparing all keys"));
@@ -334,14 +406,9 @@ impl<'a> Session<'a> {
             result => result,
         };
         // A node's INFO counts only its own evictions. Before 0.6.0, NOLOOP hides those of a write.
-        if info.is_piccolo()
-            && info.may_evict()
-            && (tracking.is_err() || !metadata::is_available(target, info)?)
-        {
-            let why = "could evict keys unnoticed: set its maxmemory-policy to noeviction, or use \
-                       0.6.0 or later there, with CLIENT TRACKING and without a load balancer";
-            return Err(target.address.unusable_error(why));
-        }
+        self.notices_evictions =
+            !info.is_piccolo() || tracking.is_ok() && metadata::is_available(target, info)?;
+        self.check_evictions_are_noticed(&self.baseline.0)?;
         if let Err(error) = &tracking {
             print_line(&format!(
                 "warning: without CLIENT TRACKING, the cut-over compares all keys, and takes \
@@ -362,9 +429,14 @@ impl<'a> Session<'a> {
     fn databases(&self, target: &Info) -> BTreeSet<u64> {
         let listed = target.key_counts_by_database().filter(|it| it.1 > 0);
         let selected = listed.filter_map(|(number, _)| match self.sides.databases() {
-            Databases::All => (number < self.source_database_count).then_some(number),
+            Databases::All => (number < self.source_info.database_count() as u64).then_some(number),
             Databases::One { source, target } => (number == target).then_some(source),
         });
         selected.chain(self.copier.databases.iter().copied()).collect()
     }
+}
+
+/// A check of the start that fails later is no usage error, since the target has been written to.
+fn unmet(check: &ImportError) -> FollowError {
+    FollowError::Diverged(check.to_string())
 }

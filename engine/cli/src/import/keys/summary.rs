@@ -60,6 +60,12 @@ pub(crate) enum SkipReason {
         output::bytes(*.0 as u64)
     )]
     TooLong(usize),
+    /// As `TooLong`, if the limit is a setting of Redis.
+    #[error(
+        "with a string of more than {}: raise the target's proto-max-bulk-len",
+        output::bytes(*.0 as u64)
+    )]
+    AboveBulkLength(usize),
     /// The target no longer had the earlier chunks of a collection when a later one was written.
     #[error("that the target evicted or lost while half written")]
     LostByTarget,

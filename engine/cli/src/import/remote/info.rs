@@ -20,6 +20,11 @@ impl Info {
         Self::call(connection, &[b"INFO"])
     }
 
+    /// Only the section with the server's identity and clock, for which no other node is asked.
+    pub(crate) fn fetch_server(connection: &mut RetryingConnection) -> Result<Self, ImportError> {
+        Self::call(connection, &[b"INFO", b"server"])
+    }
+
     /// How many commands have emptied or swapped databases; 0 if the server does not tell.
     pub(crate) fn fetch_database_change_count(
         connection: &mut RetryingConnection,
@@ -57,6 +62,11 @@ impl Info {
         self.field("piccolo_read_only") == Some("1")
     }
 
+    /// Whether it is a Piccolo that was started with `--cache`. Release 0.6.0 does not tell.
+    pub(crate) fn is_cache(&self) -> bool {
+        self.field("piccolo_cache") == Some("1")
+    }
+
     pub(crate) fn is_valkey(&self) -> bool {
         self.field("valkey_version").is_some()
     }
@@ -74,6 +84,12 @@ impl Info {
     pub(crate) fn is_same_server_or_cluster(&self, other: &Self) -> bool {
         let is_same = |name| self.field(name).is_some() && self.field(name) == other.field(name);
         is_same("run_id") || is_same("piccolo_cluster")
+    }
+
+    /// A Piccolo node that is starting has no cluster yet, and shows zeros.
+    pub(crate) fn is_in_other_cluster_than(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|it| it.field("piccolo_cluster"));
+        own != other && ![own, other].iter().flatten().any(|id| id.bytes().all(|it| it == b'0'))
     }
 
     /// The major version of Redis that the server is, or claims to be compatible with.
@@ -159,8 +175,16 @@ impl Info {
         self.field("maxmemory_policy") != Some("noeviction")
     }
 
-    pub(crate) fn evicted_key_count(&self) -> Option<&str> {
-        self.field("evicted_keys")
+    /// Whether the counter shows an eviction after an `earlier` reply of the same process.
+    pub(crate) fn has_evicted_since(&self, earlier: &Self) -> bool {
+        let before = if self.was_reset_since(earlier) { 0 } else { earlier.count("evicted_keys") };
+        self.count("evicted_keys") > before
+    }
+
+    /// Whether `CONFIG RESETSTAT` has followed an `earlier` reply of the same process.
+    pub(crate) fn was_reset_since(&self, earlier: &Self) -> bool {
+        let counters = ["evicted_keys", "total_commands_processed", "total_connections_received"];
+        counters.into_iter().any(|name| self.count(name) < earlier.count(name))
     }
 
     /// The number of each database that has keys, and how many.
@@ -182,6 +206,10 @@ impl Info {
         timed.sum()
     }
 
+    fn count(&self, name: &str) -> u64 {
+        self.field(name).and_then(|it| it.parse().ok()).unwrap_or(0)
+    }
+
     fn field(&self, name: &str) -> Option<&str> {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
@@ -199,6 +227,16 @@ mod tests {
         let later = [info(5, 0), info(8, 0), info(5, 1), info(2, 0), Info(String::new())];
         let writes = later.map(|now| now.writes_since(&info(5, 0)));
         assert_eq!(writes, [Some(0), Some(3), None, None, None]);
+    }
+
+    #[test]
+    fn a_reset_of_the_statistics_neither_is_nor_hides_an_eviction() {
+        let info = |evicted: u64, commands: u64| {
+            Info(format!("evicted_keys:{evicted}\r\ntotal_commands_processed:{commands}"))
+        };
+        let later = [info(5, 99), info(0, 1), info(0, 99), info(6, 99), info(2, 99), info(5, 1)];
+        let found = later.map(|now| now.has_evicted_since(&info(5, 50)));
+        assert_eq!(found, [false, false, false, true, true, true]);
     }
 
     #[test]

@@ -12,7 +12,8 @@ use crate::import::keys::summary::SkipReason;
 use crate::import::progress::unix_millis;
 use crate::import::remote::socket::{Request, encode_command};
 
-/// Maximum size of an element (a field with its value): a transaction's 64 MiB, less overhead.
+/// Maximum size of an element (a field with its value) for a Piccolo target: a transaction's
+/// 64 MiB, less overhead.
 pub(super) const ELEMENT_BYTES_MAX: usize = 63 << 20;
 
 /// How far the target's clock may be ahead when it lets imported fields expire.
@@ -148,7 +149,9 @@ impl CollectionSink for CollectionWriter<'_, '_> {
     ) -> Result<(), ImportError> {
         let lengths = || element.iter().map(|string| string.as_ref().len());
         let bytes: usize = lengths().sum();
-        if bytes > ELEMENT_BYTES_MAX || lengths().any(|one| one > self.target.string_bytes_max) {
+        if lengths().any(|one| one > self.target.string_bytes_max)
+            || bytes > ELEMENT_BYTES_MAX && self.target.info_at_start.is_piccolo()
+        {
             self.skip_as_too_long();
         }
         let is_full = self.buffered_element_count() >= CHUNK_ELEMENTS_TARGET
@@ -175,7 +178,9 @@ impl CollectionSink for CollectionWriter<'_, '_> {
     }
 
     fn skip_as_too_long(&mut self) {
-        self.skip(SkipReason::TooLong(self.target.string_bytes_max.min(ELEMENT_BYTES_MAX)));
+        let limit =
+            if self.target.info_at_start.is_piccolo() { ELEMENT_BYTES_MAX } else { usize::MAX };
+        self.skip(SkipReason::TooLong(self.target.string_bytes_max.min(limit)));
     }
 
     /// Writes the last chunk, or queues it if it is the only one. If the collection is skipped,

@@ -1,18 +1,22 @@
 //! Writes a stream to the target: with one RESTORE if it is small, and otherwise in parts, of which
-//! all but the first have the option MERGE.
+//! all but the first have the option MERGE. Redis lacks that option, and gets any stream whole.
+
+mod encoded;
 
 use piccolo_rdb::stream::{Entry, Part, State};
-use piccolo_rdb::{Format, encode, payload};
+use piccolo_rdb::{Format, encode};
 use piccolo_resp::client::{Cause, ServerError};
 use piccolo_resp::value;
 use piccolo_schema::collection::CHUNK_BYTES_TARGET;
 
+use self::encoded::EncodedEntries;
 use super::Target;
 use crate::import::error::ImportError;
 use crate::import::keys::summary::SkipReason;
 use crate::import::keys::{KeySink as _, StreamSink};
 use crate::import::progress::unix_millis;
 use crate::import::remote::socket::{Request, encode_command};
+use crate::output;
 
 /// At least what a payload needs for a field besides its name and value, or for an entry's id.
 const FIELD_OVERHEAD_BYTES: usize = 32;
@@ -60,8 +64,8 @@ pub(crate) struct StreamWriter<'t, 'a> {
     key: &'a [u8],
     expiry: Option<i64>,
     can_merge: bool,
-    entries: Vec<Entry>,
-    /// An upper bound for the payload of `entries`.
+    entries: EncodedEntries,
+    /// An upper bound for the payload of `entries`, which only decides where a part ends.
     buffered_bytes: usize,
     /// `None` until the first part is written.
     written_entry_count: Option<usize>,
@@ -81,7 +85,7 @@ impl<'t, 'a> StreamWriter<'t, 'a> {
             key,
             expiry,
             can_merge: support == StreamSupport::InParts,
-            entries: Vec::new(),
+            entries: EncodedEntries::default(),
             buffered_bytes: 0,
             written_entry_count: None,
             state: None,
@@ -113,9 +117,8 @@ impl<'t, 'a> StreamWriter<'t, 'a> {
         let bytes = strings + (entry.fields.len() + 1) * FIELD_OVERHEAD_BYTES;
         if self.can_merge && self.buffered_bytes + bytes > self.part_bytes() {
             self.write_entries()?;
-        } else if self.buffered_bytes > self.target.string_bytes_max {
-            let why = "it is too large for one RESTORE: use `piccolo export`";
-            self.skip(SkipReason::Stream(why.into()));
+        } else if self.entries.encoded_bytes() > self.target.argument_bytes_max {
+            self.skip_as_too_large();
         }
         if self.skip_reason.is_none() {
             self.entries.push(entry);
@@ -126,9 +129,9 @@ impl<'t, 'a> StreamWriter<'t, 'a> {
 
     /// Writes the buffered entries, with the state of a stream that ends with them.
     fn write_entries(&mut self) -> Result<(), ImportError> {
-        let Some(last) = self.entries.last() else { return Ok(()) };
-        let entries_added = (self.written_entry_count.unwrap_or(0) + self.entries.len()) as i64;
-        self.write_part(&State { last_id: last.id, entries_added, ..State::default() })
+        let Some(last_id) = self.entries.last_id() else { return Ok(()) };
+        let entries_added = (self.written_entry_count.unwrap_or(0) + self.entries.count()) as i64;
+        self.write_part(&State { last_id, entries_added, ..State::default() })
     }
 
     /// Waits for the reply, since retries could reorder the parts.
@@ -137,7 +140,7 @@ impl<'t, 'a> StreamWriter<'t, 'a> {
         self.target.flush()?;
         match self.target.write_now(request) {
             Ok(_) => {
-                *self.written_entry_count.get_or_insert(0) += self.entries.len();
+                *self.written_entry_count.get_or_insert(0) += self.entries.count();
                 self.target.incomplete_key = Some(self.key.into());
                 self.target.summary.bytes += bytes as u64;
             }
@@ -153,7 +156,7 @@ impl<'t, 'a> StreamWriter<'t, 'a> {
             },
             Err(other) => return Err(other),
         }
-        self.entries.clear();
+        self.entries = EncodedEntries::default();
         self.buffered_bytes = 0;
         Ok(())
     }
@@ -163,14 +166,10 @@ impl<'t, 'a> StreamWriter<'t, 'a> {
         if self.skip_reason.is_some() {
             return None;
         }
-        let entries = self.entries.iter().map(|entry| {
-            (entry.id, entry.fields.iter().map(|field| field.each_ref().map(Vec::as_slice)))
-        });
         let format = if self.can_merge { Format::Redis8 } else { state.oldest_format() };
-        let payload =
-            payload::build(|to| encode::stream_for(format, self.entries.len(), entries, state, to));
-        if payload.len() > self.target.string_bytes_max {
-            self.skip_as_too_long();
+        let payload = self.entries.payload(format, state);
+        if payload.len() > self.target.argument_bytes_max {
+            self.skip_as_too_large();
             return None;
         }
         let (key, at) = (self.key, self.expiry.unwrap_or(0).to_string());
@@ -200,6 +199,17 @@ impl<'t, 'a> StreamWriter<'t, 'a> {
 
     fn skip_as_too_long(&mut self) {
         self.skip(SkipReason::TooLong(self.target.string_bytes_max));
+    }
+
+    fn skip_as_too_large(&mut self) {
+        if self.target.info_at_start.is_piccolo() {
+            return self.skip_as_too_long();
+        }
+        self.skip(SkipReason::Stream(format!(
+            "it is too large for one RESTORE of {}: raise the target's proto-max-bulk-len, or use \
+             `piccolo export`",
+            output::bytes(self.target.argument_bytes_max as u64)
+        )));
     }
 
     fn skip_as_lost(&mut self) {
