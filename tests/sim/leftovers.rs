@@ -1,4 +1,5 @@
-//! Checks that a healed cluster keeps no lock, intent, hold, claim or waiter of a finished command.
+//! Checks that a healed cluster keeps no lock, intent, hold, claim or waiter of a finished command,
+//! and no connection whose client has gone.
 
 use std::time::Duration;
 

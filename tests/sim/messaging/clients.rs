@@ -223,6 +223,10 @@ impl World {
                 Role::Auditor | Role::Worker | Role::Reader => {}
             }
             self.flush_commands(index);
+            // A killed client does not wait for the replies to its pipeline.
+            if self.time.chance(self.messaging.disconnect_chance * 0.05) {
+                self.disconnect(index);
+            }
         }
     }
 
@@ -304,11 +308,16 @@ impl World {
         }
     }
 
-    /// Closes the sending side of a client's connection, if it has one.
+    /// Closes the sending side of a client's connection, if it has one, sometimes inside a command.
     pub(super) fn disconnect(&mut self, index: usize) {
         let connection = self.messaging.all[index].connection.as_mut();
         if let Some(connection) = connection.filter(|it| !it.is_closing) {
             connection.is_closing = true;
+            if self.time.chance(0.5) {
+                let command = reply::line("SET unfinished value");
+                let part = &command[..self.time.random_below(command.len())];
+                self.network.write(&mut self.time, connection.id, 1, part);
+            }
             self.network.shut_down(&mut self.time, connection.id, 0);
             self.on_invalidation_path_closed(index);
         }
