@@ -11,7 +11,7 @@ use rustls::{CipherSuite, ProtocolVersion, SupportedCipherSuite};
 use crate::trust::PROVIDER;
 
 /// OpenSSL's aliases that include every suite of [`TLS_1_2_NAMES`].
-const COMMON_ALIASES: &str = "ALL DEFAULT HIGH TLSv1.2 ECDH ECDHE EECDH kECDHE kEECDH";
+const COMMON_ALIASES: &str = "ALL HIGH TLSv1.2 ECDH ECDHE EECDH kECDHE kEECDH";
 
 /// OpenSSL's name of each suite, and its other aliases. `RSA` is a key exchange there, and `SHA256`
 /// a MAC, so neither includes these suites.
@@ -99,15 +99,23 @@ fn parse_tls_1_3(list: &str) -> Result<Vec<CipherSuite>, BadList> {
     }
 }
 
-/// Follows the rules of `openssl-ciphers(1)`.
+/// A list that OpenSSL refuses may have names in any case, and `DEFAULT` in any place.
 fn parse_tls_1_2(list: &str) -> Result<Vec<CipherSuite>, BadList> {
+    let rules = list.strip_prefix("DEFAULT").map_or(list.to_owned(), |rest| format!("ALL:{rest}"));
+    apply_rules(&rules, str::eq).or_else(|_| {
+        apply_rules(&list.to_ascii_uppercase().replace("DEFAULT", "ALL"), str::eq_ignore_ascii_case)
+    })
+}
+
+/// Follows the rules of `openssl-ciphers(1)`.
+fn apply_rules(list: &str, is_same: fn(&str, &str) -> bool) -> Result<Vec<CipherSuite>, BadList> {
     let refuse = |advice| Err(BadList { flag: "tls-ciphers", advice });
     let (mut selected, mut banned) = (Vec::new(), Vec::new());
     // These rules need no separator before them, as in `DEFAULT@SECLEVEL=2`.
     for rule in words(&list.replace('@', ":@").replace('!', ":!")) {
-        let mut named = suites_named(rule.trim_start_matches(['!', '-', '+']));
+        let mut named = suites_named(rule.trim_start_matches(['!', '-', '+']), is_same);
         match rule.as_bytes() {
-            b"@STRENGTH" => selected.sort_by_key(|it| suites_named("AES128").contains(it)),
+            b"@STRENGTH" => selected.sort_by_key(|it| suites_named("AES128", is_same).contains(it)),
             b"@SECLEVEL=0" | b"@SECLEVEL=1" | b"@SECLEVEL=2" => {}
             [b'@', ..] => return refuse("after @, write STRENGTH, or SECLEVEL= with 0, 1 or 2"),
             [b'!', ..] => banned.extend(named),
@@ -130,10 +138,10 @@ fn parse_tls_1_2(list: &str) -> Result<Vec<CipherSuite>, BadList> {
 }
 
 /// The suites of TLS 1.2 that have all of the names that `pattern` joins with `+`.
-fn suites_named(pattern: &str) -> Vec<CipherSuite> {
+fn suites_named(pattern: &str, is_same: fn(&str, &str) -> bool) -> Vec<CipherSuite> {
     let matching = TLS_1_2_NAMES.iter().filter(|(suite, names)| {
         let lists = [COMMON_ALIASES, names, suite.as_str().unwrap_or_default()];
-        pattern.split('+').all(|name| lists.iter().any(|list| has_word(list, name)))
+        pattern.split('+').all(|name| lists.into_iter().flat_map(words).any(|it| is_same(it, name)))
     });
     matching.map(|(suite, _)| *suite).collect()
 }
