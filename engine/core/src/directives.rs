@@ -20,7 +20,7 @@ pub struct Definition {
     pub default: &'static str,
     pub change: Change,
     pub effect: Effect,
-    /// Whether both Redis and Valkey start with the values that CONFIG SET accepts.
+    /// Whether every release of Redis and Valkey from 7.0 on has it, with nearly all its values.
     pub is_portable: bool,
 }
 
@@ -83,6 +83,21 @@ pub fn find(name: &str) -> Option<&'static Definition> {
 /// The usual name of a directive that may have several.
 pub fn canonical(name: &str) -> &str {
     find(name).map_or(name, |it| it.name())
+}
+
+/// Whether every release of Redis and Valkey from 7.0 on starts with this line.
+#[doc(hidden)]
+pub fn is_portable(name: &str, values: &[String]) -> bool {
+    let Some(definition) = find(name) else { return false };
+    let is_known = |word: &str| match definition.name() {
+        "loglevel" => !word.eq_ignore_ascii_case("nothing"),
+        "notify-keyspace-events" => word.chars().all(|it| "AKEg$lshzxetmdn".contains(it)),
+        "shutdown-on-sigint" | "shutdown-on-sigterm" => {
+            !["safe", "failover"].iter().any(|it| it.eq_ignore_ascii_case(word))
+        }
+        name => substitute(name, word.as_bytes()).is_none(),
+    };
+    definition.is_portable && values.iter().flat_map(|it| it.split(' ')).all(is_known)
 }
 
 /// The nearest value of `piccolo serve`, if that lacks this one.

@@ -50,7 +50,7 @@ def file(tmp_path: Path) -> Path:
 @contextlib.contextmanager
 def server(file: Path, options: str = "", program: str = OURS) -> Iterator[Session]:
     """Starts from `file` if that exists, and logs beside it."""
-    words = [str(PICCOLO), "redis-server"] if program == OURS else [os.environ[program]]
+    words = [str(PICCOLO), "redis-server"] if program == OURS else [os.getenv(program, program)]
     log = file.with_name(f"{program}.log")
     with reserved_ports(1) as [port], log.open("w") as output:
         words += [file.name] if file.exists() else []
@@ -77,10 +77,18 @@ def test_every_directive_has_the_default_of_redis_or_else_valkey(file: Path) -> 
     with server(file) as ours:
         found = ours.settings()
     different = {name for name in expected if found[name] != expected[name]}
+    different = {it for it in different if not re.search("-max-(listpack|ziplist|intset)-", it)}
     assert different - {"port", "maxclients", "maxmemory"} == {
         "proto-max-bulk-len",
         "tracking-table-max-keys",
     }
+
+
+def test_the_limit_of_an_encoding_is_the_real_one(file: Path) -> None:
+    name = "hash-max-listpack-value"
+    with server(file) as ours:
+        ours("HSET hash field", bytes(int(ours.settings(name)[name]) + 1))
+        assert ours("OBJECT ENCODING hash") == b"hashtable"
 
 
 @pytest.mark.parametrize("program", REFERENCES)
@@ -179,17 +187,21 @@ def test_limits_of_streams_and_values_apply(file: Path, program: str) -> None:
 
 
 def test_all_servers_start_after_every_setting_is_rewritten(file: Path) -> None:
+    file.write_text("shutdown-on-sigterm now\n")
     with server(file, "--piccolo-drain 5") as ours:
         assert ours("CONFIG SET atomicity all lookahead 3 loglevel info bf-error-rate 0.5") == OK
+        assert ours("CONFIG SET shutdown-on-sigterm safe") == ours("CONFIG REWRITE") == OK
+        assert ours("ACL SETUSER --name on") == OK
         for name, value in ours.settings().items():
             ours("CONFIG SET", name, value)
         assert ours("CONFIG REWRITE") == OK
         expected = ours.settings() | {"port": ""}
     with server(file) as ours:
         assert ours.settings() | {"port": ""} == expected
-    for program in REFERENCES:
+    for program in [*REFERENCES, "redis-server"]:
         with server(file, program=program) as theirs:
-            assert theirs("PING") == b"PONG"
+            assert theirs.settings()["shutdown-on-sigterm"] == "now"
+            assert b"--name" in theirs("ACL USERS")
 
 
 @pytest.mark.parametrize(("encoding", "end"), [("latin1", "\n"), ("utf-8-sig", "\r\n")])

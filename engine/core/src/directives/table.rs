@@ -60,7 +60,7 @@ pub static TABLE: &[Definition] = &[
     row("rename-command", "", NoValue).near("aclfile"),
     row("user", "", NoValue).near("aclfile"),
     row("tls-auth-clients", "yes", Restart).near("tls-auth-clients"),
-    row("tls-auth-clients-user", "off", Restart).near("tls-auth-clients-user"),
+    row("tls-auth-clients-user", "off", Restart).not_portable().near("tls-auth-clients-user"),
     row("tls-ca-cert-dir", "", Restart).near("tls-ca"),
     row("tls-ca-cert-file", "", Restart).near("tls-ca"),
     row("tls-cert-file", "", Restart).near("tls-cert"),
@@ -184,7 +184,7 @@ pub static TABLE: &[Definition] = &[
     row("cluster-manual-failover-timeout", "5000", range(1, INT_MAX)).not_portable(),
     row("cluster-migration-barrier", "1", INT),
     row("cluster-node-timeout", "15000", LONG),
-    row("cluster-ping-interval", "0", LONG),
+    row("cluster-ping-interval", "0", LONG).not_portable(),
     row("cluster-port", "0", Immutable),
     row("cluster-preferred-endpoint-type", "ip", one_of(&["ip", "hostname", "unknown-endpoint"])),
     row("cluster-replica-no-failover cluster-slave-no-failover", "no", YesOrNo),
@@ -236,8 +236,8 @@ pub static TABLE: &[Definition] = &[
     row("list-max-ziplist-value", "64", Immutable).not_portable(),
     row("sanitize-dump-payload", "no", one_of(&["no", "yes", "clients"])),
     row("set-max-intset-entries", "512", LONG).differs(FIXED_ENCODINGS),
-    row("set-max-listpack-entries", "128", LONG).differs(FIXED_ENCODINGS),
-    row("set-max-listpack-value", "64", LONG).differs(FIXED_ENCODINGS),
+    row("set-max-listpack-entries", "128", LONG).not_portable().differs(FIXED_ENCODINGS),
+    row("set-max-listpack-value", "64", LONG).not_portable().differs(FIXED_ENCODINGS),
     row("stream-idmp-duration", "100", range(1, 86400)).not_portable()
         .differs("set this for each stream with XCFGSET"),
     row("stream-idmp-maxsize", "100", range(1, 10000)).not_portable()
@@ -278,8 +278,8 @@ pub static TABLE: &[Definition] = &[
 
     // Connections. Certificates are reloaded when they change.
     row("client-query-buffer-limit", "1073741824", Bytes(1 << 20)),
-    row("max-new-connections-per-cycle", "10", range(1, 1000)),
-    row("max-new-tls-connections-per-cycle", "1", range(1, 1000)),
+    row("max-new-connections-per-cycle", "10", range(1, 1000)).not_portable(),
+    row("max-new-tls-connections-per-cycle", "1", range(1, 1000)).not_portable(),
     row("mptcp", "no", Immutable).not_portable(),
     row("tcp-backlog", "511", Immutable),
     row("tcp-keepalive", "300", INT),
@@ -291,9 +291,9 @@ pub static TABLE: &[Definition] = &[
     row("tls-session-caching", "yes", YesOrNo),
 
     // Scheduling.
-    row("aof-rewrite-cpulist aof_rewrite_cpulist", "", Immutable),
-    row("bgsave-cpulist bgsave_cpulist", "", Immutable),
-    row("bio-cpulist bio_cpulist", "", Immutable),
+    row("aof-rewrite-cpulist aof_rewrite_cpulist", "", Immutable).not_portable(),
+    row("bgsave-cpulist bgsave_cpulist", "", Immutable).not_portable(),
+    row("bio-cpulist bio_cpulist", "", Immutable).not_portable(),
     row("dynamic-hz", "yes", YesOrNo).not_portable(),
     row("events-per-io-thread", "2", INT).not_portable(),
     row("hz", "10", INT),
@@ -303,8 +303,8 @@ pub static TABLE: &[Definition] = &[
     row("min-io-threads-avoid-copy-reply", "7", INT).not_portable(),
     row("min-string-size-avoid-copy-reply", "16384", INT).not_portable(),
     row("min-string-size-avoid-copy-reply-threaded", "65536", INT).not_portable(),
-    row("prefetch-batch-max-size", "16", range(0, 128)),
-    row("server-cpulist server_cpulist", "", Immutable),
+    row("prefetch-batch-max-size", "16", range(0, 128)).not_portable(),
+    row("server-cpulist server_cpulist", "", Immutable).not_portable(),
 
     // Cuckoo filters, which the Bloom module of Redis also has.
     row("cf-bucket-size", "2", INT).not_portable(),
@@ -324,7 +324,7 @@ pub static TABLE: &[Definition] = &[
     row("debug-context", "", TEXT).not_portable(),
     row("enable-debug-assert", "no", Immutable).not_portable(),
     row("extended-redis-compatibility", "no", YesOrNo).not_portable(),
-    row("hide-user-data-from-log", "no", YesOrNo),
+    row("hide-user-data-from-log", "no", YesOrNo).not_portable(),
     row("ignore-warnings", "", TEXT),
     row("key-memory-histograms", "no", YesOrNo).not_portable(),
     row("latency-monitor-threshold", "0", LONG),

@@ -163,8 +163,13 @@ impl Rewriter {
                 Some(_) if precedes_include && key == "dir" => new.push(text),
                 Some(_) if precedes_include && self.is_included(&key) => {}
                 Some(edit) => {
-                    let was_plain = !text.trim_ascii_start().starts_with(b"#");
-                    new.extend(edit.drain(..).map(|it| line(&it, was_plain)));
+                    let is_plain = !text.trim_ascii_start().starts_with(b"#");
+                    let was_portable = directive.as_ref().is_some_and(is_portable);
+                    // Redis keeps its old value if it might refuse the new one.
+                    if is_plain && was_portable && !edit.iter().all(is_portable) {
+                        new.push(text);
+                    }
+                    new.extend(edit.drain(..).map(|it| line(&it, is_plain && !was_portable)));
                 }
             }
         }
@@ -203,13 +208,15 @@ fn directive(name: &str, value: &[u8]) -> Result<Directive, Refusal> {
     Ok(Directive { place: "the new value".into(), name: name.into(), values, source: Source::File })
 }
 
+fn is_portable(directive: &Directive) -> bool {
+    directives::is_portable(&directive.name, &directive.values)
+}
+
 /// A line that could keep Redis or Valkey from starting is a comment for them, unless the file had
 /// such a line already.
 fn line(directive: &Directive, was_plain: bool) -> Vec<u8> {
     let name = canonical(&directive.name);
-    let is_portable = directives::find(name).is_some_and(|it| it.is_portable)
-        && directives::substitute(name, directive.values.concat().as_bytes()).is_none();
-    let is_plain = was_plain || is_portable;
+    let is_plain = was_plain || is_portable(directive);
     let values: Vec<_> = directive.values.iter().map(|it| syntax::quoted(it)).collect();
     format!("{}{name} {}", if is_plain { "" } else { OWN_LINE_PREFIX }, values.join(" ")).into()
 }

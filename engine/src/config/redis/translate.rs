@@ -415,7 +415,9 @@ fn check_form(directive: &Directive) -> Result<(), Refusal> {
     if !is_among(LISTS, name) {
         directive.value()?;
     }
-    let has_option = directive.values.iter().any(|it| it.starts_with("--"));
+    let may_be_option =
+        directive.source == Source::Arguments || name != "user" && is_among(LISTS, name);
+    let has_option = may_be_option && directive.values.iter().any(|it| it.starts_with("--"));
     if has_option && !is_among("requirepass masterauth primaryauth sentinel", name) {
         return Err(directive.refuse("give a value, and the next option as its own argument"));
     }

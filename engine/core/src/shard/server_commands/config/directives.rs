@@ -29,8 +29,13 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> BTreeMap<St
     for directive in TABLE.iter().filter(|it| it.change != Change::NoValue) {
         let name = directive.name();
         let given = recorded.get(name).map_or(directive.default, String::as_str);
-        let has_effect = !matches!(directive.effect, Effect::Irrelevant | Effect::Differs { .. });
-        let value = match (name, all.get(name).filter(|_| has_effect)) {
+        let reports_own = match directive.effect {
+            Effect::Irrelevant => false,
+            // Tools that set a value expect to read it back.
+            Effect::Differs { .. } => !recorded.contains_key(name),
+            _ => true,
+        };
+        let value = match (name, all.get(name).filter(|_| reports_own)) {
             ("appendfsync", Some(own)) if !follows_appendfsync => own.clone(),
             // The node's own values of these mean something else, or have another format.
             ("appendfsync" | "appendonly" | "bind" | "dir" | "save", _) | (_, None) => text(given),
