@@ -23,6 +23,7 @@ pub struct RdbRequests {
     waker: OnceLock<Waker>,
     saves: OnceLock<Latest<Saves>>,
     downloads: Latest<VecDeque<Download>>,
+    pauses_writes: AtomicBool,
     refuses_writes: AtomicBool,
     /// The shards whose changes arrive faster than an export reads them.
     pub(crate) shards_delaying_writes: DelayingShards,
@@ -68,6 +69,17 @@ impl RdbRequests {
     /// Takes the oldest waiting download.
     pub fn next_download(&self) -> Option<Download> {
         self.downloads.lock().pop_front()
+    }
+
+    /// Makes each shard pause its clients' writes from its next turn on, for a final save.
+    #[doc(hidden)]
+    pub fn set_pauses_writes(&self, pauses: bool) {
+        self.pauses_writes.store(pauses, SeqCst);
+    }
+
+    #[inline]
+    pub(crate) fn pauses_writes(&self) -> bool {
+        self.pauses_writes.load(SeqCst)
     }
 
     /// Makes each shard refuse writes from its next request of a backup on, and so before the cut.

@@ -29,7 +29,7 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// Whether writes are refused during the save.
+    /// Whether writes wait during the save.
     pub fn is_final(self) -> bool {
         self >= Self::StopIfSaved
     }

@@ -202,7 +202,7 @@ impl Context {
             policy: self.memory.policy,
             ignores_reads: self.settings.is_lrm
                 && matches!(self.memory.policy, Policy::AllLru | Policy::VolatileLru),
-            is_read_only: self.read_only.is_on,
+            is_read_only: self.read_only.is_on || self.node_state().rdb.refuses_writes(),
             lacking_features: self.members.lacking(SUPPORTED),
             bloom_defaults: self.settings.bloom_defaults,
             stream_batch_bytes_max: self.settings.stream_batch_bytes_max,

@@ -48,6 +48,9 @@ impl Shard {
         self.clients.update_registers(&mut self.slots, &mut self.env);
         self.clients.begin_turn(&self.env.context);
         self.apply_disk_backpressure();
+        if self.env.context.node_state().rdb.pauses_writes() {
+            self.pause_for_final_save();
+        }
         self.run_commands(siblings);
         self.clients.tick_requests(&mut self.slots, &mut self.env);
         if self.env.context.now.moment.since(self.last_tick) >= TICK_INTERVAL {
@@ -95,6 +98,21 @@ impl Shard {
             self.clients
                 .backpressure
                 .pause_writes(context.now.moment + DISK_BACKPRESSURE_RETRY_DELAY);
+        }
+    }
+
+    /// Holds writes until the node exits, or its final save has failed.
+    #[cold]
+    fn pause_for_final_save(&mut self) {
+        let Self { clients, slots, env, .. } = self;
+        slots.update_read_only(&mut env.context);
+        clients.backpressure.pause_for_final_save(&env.context);
+        if env.context.shutdown_began_at.is_some() {
+            // As with Redis, a write that waits gets no reply, and its client connects again.
+            let flushed = clients.connections.iter().filter(|it| it.outbox.unsent_bytes() == 0);
+            for client in flushed.map(|it| it.id).collect::<Vec<_>>() {
+                clients.disconnect(env, client);
+            }
         }
     }
 
@@ -154,7 +172,7 @@ impl Shard {
         maintenance.tick(slots, env, &liveness_changes);
         clients.resolve_transactions(slots.tick_transactions(env));
         slots.tick_backups(env);
-        slots.update_read_only(&env.context);
+        slots.update_read_only(&mut env.context);
         read_only::tick(slots, env);
         slots.trim_pending_keys(&env.context);
         disk_probes::start(slots, &mut clients.connections.task_queue);

@@ -20,6 +20,8 @@ pub(crate) mod pause;
 pub(crate) mod shared_limit;
 pub(super) mod slow_clients;
 
+use std::time::Duration;
+
 use piccolo_schema::time::Moment;
 
 use super::Clients;
@@ -36,6 +38,9 @@ pub(super) const WAITING_CLIENT_INPUT_BYTES_MAX: usize = 1 << 20;
 /// The same for a client that leaves its replies unread. It may not read before it has written its
 /// whole pipeline, and the commands take less memory than their replies would.
 const UNREAD_PIPELINE_BYTES_MAX: usize = 256 << 20;
+
+/// How often a shard with paused writes looks whether a final save has failed.
+const FINAL_SAVE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Decides which clients are read, and which commands are paused.
 #[derive(Debug)]
@@ -68,10 +73,21 @@ impl Backpressure {
         self.pause.get_or_insert(ClientPause::merged(None, until, false));
     }
 
-    /// Ends the pause and resumes the paused clients.
+    /// Pauses writes for a short time as CLIENT PAUSE does, so that admitted ones wait too.
+    pub(crate) fn pause_for_final_save(&mut self, context: &Context) {
+        if self.pause.is_none() {
+            self.pause(context.now.moment + FINAL_SAVE_CHECK_INTERVAL, false);
+        }
+    }
+
+    /// Ends the pause and resumes the paused clients. During a final save, their writes wait again.
     pub(crate) fn unpause(&mut self, connections: &mut Connections, context: &Context) {
         if self.pause.take().is_some() {
-            context.own_shared_counters().info().paused_clients.set(0);
+            if context.node_state().rdb.pauses_writes() {
+                self.pause_for_final_save(context);
+            } else {
+                context.own_shared_counters().info().paused_clients.set(0);
+            }
             resume_paused_clients(connections);
             let waiting = connections.iter().filter(|it| it.session.replies.has_deferred());
             connections.deferred_commands_due = waiting.map(|it| it.id).collect();

@@ -176,7 +176,9 @@ impl Connections {
         to: ReplyTo,
         answer: &[u8],
     ) {
-        let Some(Connection { outbox, session, .. }) = self.table.get_mut(to.connection_id) else {
+        let Some(Connection { outbox, session, is_closing, .. }) =
+            self.table.get_mut(to.connection_id)
+        else {
             if self.task_queue.is_orphan(to) {
                 self.task_queue.push_answer(cause, to, answer);
             }
@@ -192,7 +194,7 @@ impl Connections {
                 let result = self.error_counts.record_reply(answer).written_by(cause.source());
                 pending.record_call(context, result);
                 if result != CallResult::Ok {
-                    session.on_error(context, to.reply_seq, cause, answer);
+                    *is_closing |= session.on_error(context, to.reply_seq, cause, answer);
                 }
                 if !session.can_send_reply_directly(to.reply_seq) {
                     session.replies.make_ready(to.reply_seq, answer.to_vec());

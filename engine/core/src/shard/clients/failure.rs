@@ -9,17 +9,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use piccolo_command::pubsub::MessagingCommand;
-use piccolo_command::run::execabort_reason;
+use piccolo_command::run::{READ_ONLY_SETTING_ERROR, execabort_reason};
 use piccolo_command::script::ScriptingState;
 use piccolo_command::{Executor, OrderClass, SessionCommand};
 
 use super::dispatch::Invocation;
-use super::session::Session;
+use super::session::{ReplyMode, Session};
 use crate::shard::context::Context;
 use crate::shard::context::settings::PipelineOrder;
 use crate::shard::features::transactions::queue::WatchList;
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::protocol::failure::{Cause, Reason};
+use crate::shard::protocol::failure::{Cause, Reason, passes_on};
 
 /// The latest error of each kind that is not the application's own.
 #[derive(Debug, Default)]
@@ -79,9 +79,38 @@ impl FailureKind {
 }
 
 impl Session {
-    /// Handles the `error` that a pending reply is about to get.
+    /// Handles the `error` that a pending reply is about to get. Returns whether the connection
+    /// must be closed after its replies.
     #[cold]
+    #[must_use]
     pub(crate) fn on_error(
+        &mut self,
+        context: &Context,
+        reply_seq: u64,
+        cause: Cause,
+        error: &[u8],
+    ) -> bool {
+        self.refuse_later_commands(context, reply_seq, cause, error);
+        // Clients take READONLY as final, but connect again after a close, as when Redis stops.
+        let is_stopping = context.node_state().rdb.pauses_writes()
+            && self.native.is_none()
+            && (cause == Cause::Refused(Reason::ReadOnly)
+                || passes_on(error, READ_ONLY_SETTING_ERROR));
+        if is_stopping {
+            self.mute_replies_from(reply_seq);
+        }
+        is_stopping
+    }
+
+    fn mute_replies_from(&mut self, mut reply_seq: u64) {
+        self.reply_mode = ReplyMode::Off;
+        while let Some(pending) = self.replies.pending(reply_seq) {
+            pending.is_muted_by_client = true;
+            reply_seq += 1;
+        }
+    }
+
+    fn refuse_later_commands(
         &mut self,
         context: &Context,
         reply_seq: u64,

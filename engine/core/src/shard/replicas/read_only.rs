@@ -1,10 +1,10 @@
-//! A leader's refusal of writes, from every protocol: for the setting `read-only`, and for a final
-//! save. Reads and expiry continue, and transactions that are decided still finish.
+//! A leader's refusal of writes, from every protocol: for the setting `read-only`, and for those
+//! that have outlasted the pause of a final save. Reads and expiry continue, and transactions that
+//! are decided still finish.
 //!
 //! A slot's *marker* is an entry of its system database with the timestamp of the setting. It tells
 //! the setting to any later leader, even to one that has not heard from another node about it.
 
-use piccolo_command::Command;
 use piccolo_command::run::{READ_ONLY_SETTING_ERROR, any_command};
 use piccolo_command::spec::Flags;
 use piccolo_schema::database::Database;
@@ -26,8 +26,11 @@ const FINAL_SAVE_ERROR: &str = "READONLY the server is saving its data in order 
 
 impl<O: Observer> Replicas<O> {
     /// Starts to refuse writes if there is a reason, or else lets them take the fast path again.
-    pub(crate) fn update_read_only(&mut self, context: &Context) {
+    pub(crate) fn update_read_only(&mut self, context: &mut Context) {
         let is_read_only = reason(context).is_some();
+        if context.command_settings.is_read_only != is_read_only {
+            context.update_command_settings();
+        }
         if std::mem::replace(&mut self.feed.is_read_only, is_read_only) != is_read_only {
             self.feed.disk.iter_mut().for_each(|disk| disk.set_read_only(is_read_only));
             self.update_has_consumers();
@@ -38,7 +41,6 @@ impl<O: Observer> Replicas<O> {
     pub(crate) fn adopt_read_only(&mut self, context: &mut Context, setting: ReadOnlySetting) {
         if setting > context.read_only {
             context.read_only = setting;
-            context.update_command_settings();
             self.update_read_only(context);
         }
     }
@@ -92,9 +94,7 @@ impl<O: Observer> Replicas<O> {
                 let marker = self.marker(context, slot);
                 marker.is_some_and(|(at, _)| at == context.read_only.changed_at_millis)
             }
-            _ if context.node_state().rdb.refuses_writes() => {
-                any_command(kind.into(), body, Command::is_write)
-            }
+            Some(Internal::Take { .. }) if context.node_state().rdb.refuses_writes() => true,
             // A repeat pops nothing now. It learns whether its first attempt has.
             Some(Internal::Take { mode, .. }) => mode == TakeMode::First,
             Some(

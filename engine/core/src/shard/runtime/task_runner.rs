@@ -131,7 +131,7 @@ fn finish_task(
     let result = connections.error_counts.record_reply(&bytes).written_by(cause.source());
     pending.record_call(context, result);
     if result != CallResult::Ok {
-        session.on_error(context, reply_seq, cause, &bytes);
+        connection.is_closing |= session.on_error(context, reply_seq, cause, &bytes);
     }
     session.replies.make_ready(reply_seq, bytes);
     connections.flush_ready_replies(connection_id);

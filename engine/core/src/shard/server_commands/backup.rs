@@ -147,9 +147,8 @@ impl ServerCommandCall<'_> {
     }
 
     fn audit_once(&mut self, event: &'static str, id: u64) {
-        let is_own = self.session().is_some_and(|it| it.login.is_loader);
         let (run, runs) = ((self.connection_id, event, id), &mut self.server_commands.audited_runs);
-        if !is_own && !runs.contains(&run) {
+        if !runs.contains(&run) {
             runs.push_front(run);
             runs.truncate(AUDITED_RUNS_MAX);
             self.audit(event, format!("id {id:016x}").as_bytes());

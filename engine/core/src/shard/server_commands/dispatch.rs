@@ -225,7 +225,7 @@ impl ServerCommandCall<'_> {
 
     /// Records in the audit log what the caller has done.
     pub(super) fn audit(&self, event: &'static str, detail: &[u8]) {
-        if let Some(session) = self.session() {
+        if let Some(session) = self.session().filter(|it| !it.login.is_loader) {
             self.env.context.users.shared.audit.record(event, session.actor(), detail);
         }
     }

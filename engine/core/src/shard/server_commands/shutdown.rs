@@ -9,6 +9,7 @@ use super::persistence::NO_PERSISTENCE_ERROR;
 use crate::rdb::saves::Purpose;
 use crate::shard::context::Context;
 use crate::shard::context::control::Action;
+use crate::shard::context::settings::redis::RedisSettings;
 use crate::stats::counters::SharedCounters;
 
 const SYNTAX_ERROR: &str = "ERR syntax error";
@@ -60,8 +61,8 @@ fn check_options(args: &Args<'_>, context: &Context) -> Result<Option<Purpose>, 
     }
     let (has_file, has_wal) =
         (context.node_state().rdb.saves().is_some(), context.settings.disk.is_some());
-    let points = context.settings.redis.as_ref().map(|it| it.directive("save"));
-    let saves_anyway = points.is_some_and(|it| !it.trim().is_empty()) && !context.is_loading();
+    let saves_anyway = context.settings.redis.as_ref().is_some_and(RedisSettings::saves_at_stop)
+        && !context.is_loading();
     let is_required = (save || !has_wal) && !force;
     let purpose = if is_required { Purpose::StopIfSaved } else { Purpose::Stop };
     match (abort, save, no_save) {

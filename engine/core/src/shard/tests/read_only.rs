@@ -160,6 +160,27 @@ fn every_kind_of_write_is_refused_until_the_setting_is_off() {
 }
 
 #[test]
+fn a_write_that_outlasts_the_pause_of_a_final_save_is_closed_without_a_reply() {
+    for line in ["SET k 2", "MSETNX k 2 k1 2", "BLPOP k 0", "EVAL redis.call('incr',KEYS[1]) 1 k"] {
+        let node = &mut Node::new();
+        node.send(node.client, "PING");
+        node.send(node.client, line);
+        node.shards[0].turn();
+        for Shard { slots, env, .. } in &mut node.shards {
+            env.context.node_state().rdb.set_pauses_writes(true);
+            env.context.node_state().rdb.set_refuses_writes(true);
+            slots.update_read_only(&mut env.context);
+        }
+        (0..100).for_each(|_| node.wait(1));
+        assert_eq!(node.reply(node.client), "+PONG", "{line}");
+        let connection = node.shards[0].clients.connections.get(node.client);
+        assert!(connection.is_none_or(|it| it.is_closing && !it.awaits_replies()), "{line}");
+        node.client = connect(&mut node.shards[0]);
+        assert_eq!(node.call("EXISTS k k1"), ":0", "{line}");
+    }
+}
+
+#[test]
 fn a_transaction_fails_whether_its_write_was_queued_before_or_after_the_change() {
     let node = &mut Node::new();
     let early = connect(&mut node.shards[0]);

@@ -54,6 +54,14 @@ impl RedisSettings {
         self.directives().get(name).cloned().unwrap_or_default()
     }
 
+    /// Whether Redis would keep its keys across a stop without options. It finds them only after a
+    /// final save.
+    #[doc(hidden)]
+    pub fn saves_at_stop(&self) -> bool {
+        !self.directive("save").trim().is_empty()
+            || self.directive("appendonly").eq_ignore_ascii_case("yes")
+    }
+
     /// Whether `appendonly` and `appendfsync` choose the fsync policy, and not `--sync`.
     pub(crate) fn follows_appendfsync(&self) -> bool {
         self.is_redis_server && !self.directives().contains_key(Self::SYNC_OVERRIDE)

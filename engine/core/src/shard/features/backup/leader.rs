@@ -75,7 +75,7 @@ impl Backups {
             last_backup::record(leader, request);
             (DONE, if fault.is_none() { Durability::Synced } else { Durability::None })
         } else if !request.operation.restores() {
-            leader.replicas.update_read_only(&leader.env.context);
+            leader.replicas.update_read_only(&mut leader.env.context);
             let answer = self.answer_capture_request(leader.replicas, &leader.env.context, request);
             leader.replicas.update_has_consumers();
             leader.replicas.charge_turn(answer.len());
