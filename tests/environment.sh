@@ -9,6 +9,8 @@ export PICCOLO_PYTHON=$target/python/bin/python3
 export PICCOLO_NODE_MODULES=$target/node/node_modules
 export PICCOLO_VALKEY=${PICCOLO_VALKEY:-$target/tools/valkey/bin/valkey-server}
 export PICCOLO_REDIS_8=${PICCOLO_REDIS_8:-$target/tools/redis8/bin/redis-server}
+export PICCOLO_REDIS_7_4=${PICCOLO_REDIS_7_4:-$target/tools/redis-7.4/bin/redis-server}
+export PICCOLO_VALKEY_9_0=${PICCOLO_VALKEY_9_0:-$target/tools/valkey-9.0/bin/valkey-server}
 export PICCOLO_WEED=${PICCOLO_WEED:-$target/tools/seaweedfs/bin/weed}
 export PATH=$target/tools/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin:/usr/sbin:/sbin
 

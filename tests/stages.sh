@@ -283,7 +283,8 @@ stage_administration() {
 
 stage rdb-file 8 nodes "saves of dump.rdb: Redis' routines, kills and full disks (root)"
 stage_rdb_file() {
-  need redis-cli "$PICCOLO_VALKEY"
+  need redis-cli redis-server "$PICCOLO_REDIS_7_4" "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY_9_0" \
+    "$PICCOLO_VALKEY"
   pytest_with_mounts tests/system/rdb_file
 }
 

@@ -95,7 +95,13 @@ pub struct ExportFlags {
 
 impl ExportFlags {
     fn target(&self) -> Target {
-        Target { format: self.format, databases: self.databases, drop: self.drop.clone() }
+        Target {
+            format: self.format.unwrap_or(Format::Redis7),
+            is_portable: self.format.is_none(),
+            origin: None,
+            databases: self.databases,
+            drop: self.drop.clone(),
+        }
     }
 }
 
@@ -141,7 +147,7 @@ pub fn run(flags: &ExportFlags, out: &mut dyn Write) -> Result<(), ExportError> 
             }
             _ => error.downcast().unwrap_or_else(write_error),
         })?;
-        if let Some(refusal) = report.refusal(flags.target().format()) {
+        if let Some(refusal) = report.refusal(flags.target().format) {
             return Err(ExportError::Unfit(refusal));
         }
         if flags.backup.is_some() && report.key_count == 0 && report.expired_count > 0 {
@@ -234,12 +240,12 @@ fn summary(flags: &ExportFlags, report: &Report, bytes: u64, time: UnixMillis) -
         "exported {keys} ({size}) to {name} for {}, {} with a TTL\n{skipped}{report}\
          note: a server with `appendonly yes` ignores the file\n\
          the file is a snapshot of {moment}, with only whole transactions and no later writes\n",
-        flags.target().format(),
+        flags.target().format,
         report.keys_with_ttl
     )
 }
 
 fn format_parser() -> impl TypedValueParser<Value = Format> {
-    PossibleValuesParser::new(Format::ALL.map(Format::name))
+    PossibleValuesParser::new(Format::KNOWN.iter().map(|it| it.name()))
         .map(|name| Format::named(name.as_bytes()).expect("clap has checked the name"))
 }

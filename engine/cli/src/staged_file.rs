@@ -1,8 +1,8 @@
 //! Replaces a file, so that a crash leaves either the old contents or the new.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use crate::temporary;
@@ -32,6 +32,17 @@ impl<'a> StagedFile<'a> {
         let is_named = unnamed.is_none();
         let file = unnamed.map_or_else(|| options.create_new(true).open(&temporary), Ok)?;
         Ok(Self { file, directory, temporary, is_named })
+    }
+
+    /// Gives the file the owner and the group of `original`, as far as that is allowed.
+    #[doc(hidden)]
+    pub fn copy_owner(&self, original: &Metadata) {
+        let Ok(own) = self.file.metadata() else { return };
+        let group = Some(original.gid()).filter(|it| *it != own.gid());
+        let user = Some(original.uid()).filter(|it| *it != own.uid() && own.uid() == 0);
+        if user.or(group).is_some() && !may_be_killed_for_chown() {
+            drop(fchown(&self.file, user, group));
+        }
     }
 
     /// Atomically and durably takes the place of any file at `path`, in the same directory.
@@ -64,4 +75,13 @@ impl Drop for StagedFile<'_> {
             drop(fs::remove_file(&self.temporary));
         }
     }
+}
+
+/// Whether the process has a system call filter like that of Debian's `redis-server.service`, which
+/// kills it instead of returning an error. Docker's filter allows the call, and by default comes
+/// with neither of these signs.
+fn may_be_killed_for_chown() -> bool {
+    let status = piccolo_os::read_proc("self/status").unwrap_or_default();
+    let has = |line| status.lines().any(|it| it == line);
+    has("Seccomp:\t2") && (has("NoNewPrivs:\t1") || std::env::var_os("INVOCATION_ID").is_some())
 }

@@ -61,7 +61,7 @@ fn dump(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 /// The format in argument `at`, if there is such an argument.
 pub(crate) fn parse_format(args: &Args<'_>, at: usize) -> Result<Option<Format>, BadArgument> {
     let error =
-        BadArgument::InvalidRestoreValue("format, must be redis-7.0, redis-8.8 or valkey-9.1");
+        BadArgument::InvalidRestoreValue("format, must be one such as redis-7.0 or valkey-9.1");
     args.iter().nth(at).map(|name| Format::named(name).ok_or(error)).transpose()
 }
 

@@ -82,17 +82,14 @@ pub struct ExpiringHash {
 impl ExpiringHash {
     /// `None` if the format cannot hold expiry times in this range.
     pub fn new(format: Format, times: RangeInclusive<u64>) -> Option<Self> {
-        let fits = match format {
-            Format::Redis7 => false,
-            Format::Redis8 => *times.end() <= REDIS_FIELD_EXPIRY_MAX,
-            Format::Valkey9 => true,
-        };
+        let fits = format.has_field_ttls()
+            && (format.is_valkey() || *times.end() <= REDIS_FIELD_EXPIRY_MAX);
         fits.then_some(Self { format, first_expiry: *times.start() })
     }
 
     /// Appends what precedes the `count` fields.
     pub fn start(self, count: usize, to: &mut Vec<u8>) -> ValueType {
-        let is_redis = self.format == Format::Redis8;
+        let is_redis = !self.format.is_valkey();
         if is_redis {
             to.extend(self.first_expiry.to_le_bytes());
         }
@@ -102,12 +99,12 @@ impl ExpiringHash {
 
     /// Appends a field with its value.
     pub fn field(self, [name, value]: [&[u8]; 2], expiry: Option<u64>, to: &mut Vec<u8>) {
-        if self.format == Format::Redis8 {
+        if !self.format.is_valkey() {
             write_length(expiry.map_or(0, |at| at - self.first_expiry + 1), to);
         }
         string(name, to);
         string(value, to);
-        if self.format == Format::Valkey9 {
+        if self.format.is_valkey() {
             to.extend(expiry.map_or(-1, u64::cast_signed).to_le_bytes());
         }
     }

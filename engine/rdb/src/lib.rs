@@ -13,6 +13,8 @@ pub mod encode;
 pub mod footer;
 pub mod functions;
 pub mod module;
+#[doc(hidden)]
+pub mod origin;
 pub mod payload;
 pub mod stream;
 

@@ -55,8 +55,8 @@ impl ListpackWriter {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(content);
         let length = head.len() + content.len();
-        // Redis 7.0 uses one byte more than later servers for 2^14 - 1 and 2^21 - 1.
-        let rounded = length + usize::from(self.format == Format::Redis7);
+        // Older servers use one byte more for 2^14 - 1 and 2^21 - 1.
+        let rounded = length + usize::from(self.format.has_old_listpacks());
         let further_bytes = if length < 0x80 { 0 } else { rounded.ilog2() / 7 };
         self.bytes.push((length >> (7 * further_bytes)) as u8);
         self.bytes.extend((0..further_bytes).rev().map(|at| (length >> (7 * at)) as u8 | 0x80));

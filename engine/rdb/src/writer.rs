@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use super::crc64;
 use super::encode::{string, write_length};
 use super::format::Format;
+use super::header::VALKEY_VERSION;
+use super::origin::ORIGIN_FIELD;
 use super::reader::{
     OPCODE_AUX_FIELD, OPCODE_EOF, OPCODE_EXPIRY_MILLIS, OPCODE_FUNCTION_LIBRARY, OPCODE_SELECT_DB,
 };
@@ -29,13 +31,33 @@ impl<W: Write> Writer<W> {
         unix_seconds: u64,
         libraries: &[Vec<u8>],
     ) -> io::Result<Self> {
-        let mut start = Vec::from(match format {
-            Format::Valkey9 => format!("VALKEY{:03}", format.version()),
-            Format::Redis7 | Format::Redis8 => format!("REDIS{:04}", format.version()),
+        Self::with_origin(sink, format, None, unix_seconds, libraries)
+    }
+
+    /// As [`Self::new`], and records the [`origin`](crate::origin) of the data.
+    ///
+    /// # Errors
+    ///
+    /// Those of `sink`.
+    #[doc(hidden)]
+    pub fn with_origin(
+        sink: W,
+        format: Format,
+        origin: Option<Format>,
+        unix_seconds: u64,
+        libraries: &[Vec<u8>],
+    ) -> io::Result<Self> {
+        let mut start = Vec::from(match format.version() {
+            VALKEY_VERSION => format!("VALKEY{VALKEY_VERSION:03}"),
+            version => format!("REDIS{version:04}"),
         });
-        start.push(OPCODE_AUX_FIELD);
-        string(b"ctime", &mut start);
-        string(unix_seconds.to_string().as_bytes(), &mut start);
+        let time = unix_seconds.to_string();
+        let origin = origin.map(|it| (ORIGIN_FIELD, it.name()));
+        for (name, value) in [(&b"ctime"[..], time.as_str())].into_iter().chain(origin) {
+            start.push(OPCODE_AUX_FIELD);
+            string(name, &mut start);
+            string(value.as_bytes(), &mut start);
+        }
         for source in libraries {
             start.push(OPCODE_FUNCTION_LIBRARY);
             string(source, &mut start);

@@ -1,6 +1,7 @@
 //! Takes over the `dir` of a Redis: chooses the data directory, and decides whether to load the RDB
 //! file, by the [`markers`] that loads and saves leave there.
 
+mod aof;
 mod dump;
 mod error;
 mod load;
@@ -9,13 +10,15 @@ mod save;
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use piccolo_cli::export::in_process::verify;
 use piccolo_core::shard::RedisSettings;
 use piccolo_os::sync_directory;
+use piccolo_schema::release::Release;
 
+use self::aof::{Aof, is_notice};
 use self::dump::Dump;
 pub(super) use self::error::RedisDirectoryError;
 use self::error::at;
@@ -35,6 +38,7 @@ const PORT_FILE_NAME: &str = "port";
 pub(super) fn open(
     config: &mut Config,
     files: Option<&(RedisFiles, DumpLoader)>,
+    compatible_with: Option<Release>,
 ) -> Result<(Option<DataDirectory>, Option<PendingLoad>), NodeError> {
     let Some(&(ref files, loader)) = files else {
         config.disk.as_ref().map_or(Ok(()), |disk| check_without_loader(&disk.path))?;
@@ -46,8 +50,15 @@ pub(super) fn open(
         return Err(RedisDirectoryError::AppendOnly(aof).into());
     }
     let opened = open_in_dir(config, files, loader)?;
-    // It is out of date after the first write.
-    own_aof.map_or(Ok(()), |aof| fs::remove_file(&aof).map_err(at(&aof)))?;
+    let owns_dir = config.disk.as_ref().is_some_and(|it| it.path != files.data_directory_of_port());
+    if files.is_append_only && owns_dir {
+        Aof::new(files, compatible_with).block_redis();
+    }
+    // It is out of date after the first write. The process that had the directory may have just
+    // left it.
+    if let Some(aof) = own_aof.or_else(|| find_own_aof(files, Markers(&path))) {
+        if_exists(fs::remove_file(&aof)).map_err(at(&aof))?;
+    }
     Ok(opened)
 }
 
@@ -188,14 +199,14 @@ fn find_dump(files: &RedisFiles) -> Result<Option<Dump>, RedisDirectoryError> {
     Dump::find(&files.dump()).map_err(at(&files.dump()))
 }
 
-/// The link from [`DumpFile::link_as_aof`]. Copying a backup over the RDB file changes it too.
+/// The AOF of a final save. If it is a link, copying a backup over the RDB file changes it too.
 /// Once Redis 6 has appended commands, it is no valid RDB file, and belongs to that server.
 fn find_own_aof(files: &RedisFiles, markers: Markers<'_>) -> Option<PathBuf> {
     let aof = Dump::find(&files.dir.join(&files.appendfilename)).ok()??;
-    let inode = |path: &Path| path.symlink_metadata().ok().map(|it| it.ino());
-    let is_link = inode(&aof.path) == inode(&files.dump());
+    let dump = Dump::find(&files.dump()).ok().flatten();
+    let is_same = dump.is_some_and(|it| it.fingerprint == aof.fingerprint);
     let is_saved = markers.has(SAVED, &aof.fingerprint).ok()?;
-    (is_saved || is_link && verify(&aof.path).is_ok()).then_some(aof.path)
+    (is_saved || is_same && verify(&aof.path).is_ok()).then_some(aof.path)
 }
 
 /// Renames the data directory if `dump` has replaced a file with all of its data: Redis has run
@@ -234,7 +245,10 @@ fn find_append_only_file(
     let prefix = files.appendfilename.as_os_str().as_encoded_bytes();
     for entry in entries {
         let entry = entry.map_err(at(&directory))?;
-        if entry.file_name().as_encoded_bytes().starts_with(prefix) && has_data(&entry.path()) {
+        if entry.file_name().as_encoded_bytes().starts_with(prefix)
+            && has_data(&entry.path())
+            && !is_notice(&entry.path())
+        {
             return Ok(Some(directory));
         }
     }

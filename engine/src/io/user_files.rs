@@ -6,7 +6,6 @@ mod watch;
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -276,8 +275,7 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 fn replace_like(path: &Path, bytes: &[u8], original: Option<&Metadata>) -> io::Result<()> {
     let mut new = StagedFile::create(path.parent().ok_or(ErrorKind::IsADirectory)?, 0o600)?;
     if let Some(original) = original {
-        drop(fchown(&new.file, None, Some(original.gid())));
-        drop(fchown(&new.file, Some(original.uid()), None));
+        new.copy_owner(original);
         new.file.set_permissions(original.permissions())?;
     }
     new.file.write_all(bytes)?;

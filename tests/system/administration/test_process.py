@@ -51,6 +51,20 @@ def test_upstart_gets_sigstop(tmp_path: Path, mode: str) -> None:
         assert logs(server)
 
 
+@pytest.mark.parametrize("owner", [0, IMAGE_USER])
+def test_files_are_replaced_under_a_filter_that_forbids_chown(tmp_path: Path, owner: int) -> None:
+    wrapper, file = tmp_path / "wrapper", tmp_path / "redis.conf"
+    subprocess.run(["cc", "-o", wrapper, Path(__file__).with_name("without_chown.c")], check=True)
+    file.touch()
+    with started(tmp_path, program=[wrapper, *PROGRAM, file]) as server:
+        assert logs(server)
+        client = server.connect()
+        client.call("SAVE")
+        for path in (file, tmp_path / "dump.rdb"):
+            os.chown(path, owner, owner)
+        assert client.call_all([("CONFIG", "REWRITE"), ("SAVE",)]) == [b"OK"] * 2
+
+
 def test_the_first_denied_client_is_logged(tmp_path: Path) -> None:
     with contextlib.closing(NetworkNamespace("192.0.2.1")) as host, host.entered():
         host.run(f"ip address add {host.address} dev lo")

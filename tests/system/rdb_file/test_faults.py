@@ -71,40 +71,68 @@ def test_a_running_save_is_reported_and_blocks_no_write(tmp_path: Path, preload:
 
 
 @pytest.mark.parametrize("flags", [(), SPREAD, ("--save", "")], ids=["one", "spread", "no-wal"])
-def test_the_final_save_refuses_every_kind_of_write(
-    tmp_path: Path, preload: Preload, flags: tuple[str, ...]
+@pytest.mark.parametrize("fails", [False, True])
+def test_the_final_save_holds_every_kind_of_write(
+    tmp_path: Path, preload: Preload, flags: tuple[str, ...], fails: bool
 ) -> None:
-    writes = """SET a 2; DEL a; DEL a b c; MSET a 2 b 2 c 2; MSETNX x 1 y 1; RENAME a z; FLUSHALL;
-        FLUSHDB; MOVE a 1; BLPOP list 1; BLPOP none list 1; LMOVE list to LEFT LEFT; EXPIRE a 0;
+    writes = """SET a 2; DEL a; DEL a b c; MSET a 2 b 2 c 2; MSETNX x 1 y 1; COPY a z; FLUSHALL;
+        FLUSHDB; MOVE a 1; BLPOP list 0.01; BLPOP none list 0.01; LMOVE list to LEFT LEFT;
         SORT list STORE to; EVAL redis.call('del','a') 0; EVAL redis.call('del',KEYS[2]) 2 b a;
-        SWAPDB 0 1; FUNCTION FLUSH; MULTI, DEL a, DEL b, EXEC"""
+        EXPIRE a 0; FUNCTION FLUSH; PUBLISH channel 1; MULTI, DEL a, DEL b, EXEC"""
     library = "#!lua name=lib\nredis.register_function('f', function() end)"
-    with running(tmp_path, *flags, program=[*preload.prefix, *OURS]) as server:
+    reader = "#!lua flags=no-writes\nreturn redis.call('GET', KEYS[1])"
+    with (
+        running(tmp_path, *flags, program=[*preload.prefix, *OURS]) as server,
+        contextlib.ExitStack() as stack,
+    ):
         server.client.call_all(
             [("SET", "a", 1), ("RPUSH", "list", 1), ("FUNCTION", "LOAD", library)]
         )
         assert hold_save(server, preload, 1, "SHUTDOWN", "SAVE")
+        held = []
         for write in writes.split(";"):
-            with pytest.raises(Refused, match="READONLY"):
-                print(write, server.client.call_all([it.split() for it in write.split(", ")]))
+            client = stack.enter_context(contextlib.closing(Client(server.port)))
+            commands = [encode(*it.split()) for it in write.split(", ")]
+            client.socket.sendall(b"".join(commands))
+            held.append((client, len(commands)))
+        assert until(PATIENCE, lambda: f"blocked_clients:{len(held)}" in str(server("INFO")))
+        server("CLIENT UNPAUSE")
         assert (server("MGET a b"), server("DBSIZE")) == ([b"1", None], b"2")
-        server.stop("SHUTDOWN NOSAVE")
+        assert server.client.call("EVAL", reader, 1, "a") == b"1"
+        if fails:
+            (tmp_path / "dump.rdb").mkdir()
+        preload.save_hangs_at_fsync.value = 0
+        for client, count in held:
+            with contextlib.nullcontext() if fails else pytest.raises(ConnectionError):
+                print([client.reply() for _ in range(count)])
+    assert fails or ask_file(tmp_path / "dump.rdb", "MGET a b") == [b"1", None]
 
 
 @pytest.mark.parametrize("flags", [(), SPREAD], ids=["one", "spread"])
-def test_the_final_file_has_every_answered_write(tmp_path: Path, flags: tuple[str, ...]) -> None:
-    def write(port: int, name: int) -> int:
-        count = 0
-        with contextlib.suppress(Refused, OSError), contextlib.closing(Client(port)) as client:
-            while client.call("MSETNX", f"a{name}:{count}", 1, f"b{name}:{count}", 1):
+def test_the_final_file_has_every_answered_write_and_none_gets_an_error(
+    tmp_path: Path, flags: tuple[str, ...]
+) -> None:
+    def repeat(port: int, name: int) -> int:
+        count, keys = 0, (f"a{name}", f"b{name}")
+        commands: list[list[tuple[object, ...]]] = [
+            [("LPUSH", "jobs", 1)],
+            [("BRPOP", "jobs", "other", 0)],
+            [("EVAL", "redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2])", 2, *keys)],
+            [("MULTI",), *[("INCR", key) for key in keys], ("EXEC",)],
+        ]
+        with contextlib.suppress(OSError), contextlib.closing(Client(port)) as client:
+            while client.call_all(commands[name % 4]):
                 count += 1
         return count
 
-    with ThreadPoolExecutor(4) as pool, running(tmp_path, *flags) as server:
-        counts = pool.map(write, [server.port] * 4, range(4))
-        assert until(PATIENCE, lambda: server("EXISTS a3:50") == b"1")
+    with ThreadPoolExecutor(8) as pool, running(tmp_path, *flags) as server:
+        runs = pool.map(repeat, [server.port] * 8, range(8))
+        assert until(PATIENCE, lambda: server("STRLEN a7") == b"3")
         server.stop()
-        assert ask_file(tmp_path / "dump.rdb", "DBSIZE") == b"%d" % (2 * sum(counts))
+        counts = list(runs)
+    file = tmp_path / "dump.rdb"
+    assert ask_file(file, "LLEN jobs") == b"%d" % (sum(counts[::4]) - sum(counts[1::4]))
+    assert ask_file(file, "MGET a2 b3 a6 b7") == [b"%d" % counts[it] for it in (2, 3, 6, 7)]
 
 
 def test_a_further_sigterm_does_not_end_the_final_save(tmp_path: Path, preload: Preload) -> None:

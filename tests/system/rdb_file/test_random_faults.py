@@ -6,7 +6,9 @@ chooses the settings and the faults, but not the timing. `PICCOLO_SEEDS=N` runs 
 
 import contextlib
 import os
+import shutil
 import signal
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Sequence
@@ -19,7 +21,7 @@ from typing import Any
 import pytest
 
 from tests.harness.preload import Preload
-from tests.harness.redis_directory import OURS, Server, ask_file, running
+from tests.harness.redis_directory import OURS, VALKEY, NotStarted, Server, ask_file, running
 from tests.harness.resp import Client, Refused
 from tests.harness.waiting import PATIENCE, until
 
@@ -30,7 +32,7 @@ ENDS = ["kill", "kill in a save", "SIGTERM", "SIGTERM and kill", "SHUTDOWN NOSAV
 SET_BOTH = "redis.call('SET', KEYS[1], ARGV[1]) return redis.call('SET', KEYS[2], ARGV[1])"
 ENDLESS = "redis.call('SET', KEYS[1], 1) while true do end"
 # A write with one of these errors has changed nothing.
-REFUSALS = {"BUSY", "EXECABORT", "MISCONF", "READONLY"}
+REFUSALS = {"BUSY", "EXECABORT", "MISCONF"}
 LINES_OF_PATHS = {
     "save": "DB saved",
     "failed save": "cannot save",
@@ -38,7 +40,8 @@ LINES_OF_PATHS = {
     "blocked shard": "get BUSY",
 }
 # Each seed adds rounds until it has reached all of these.
-PATHS = {*LINES_OF_PATHS, "BUSY", "MISCONF", "READONLY", "kill in a save", "final save"}
+PATHS = {*LINES_OF_PATHS, "BUSY", "MISCONF", "kill in a save", "final save"}
+PATHS |= {"Redis refuses", "Redis starts"}
 
 
 class Session(Client):
@@ -88,6 +91,7 @@ class Writer:
         replies: list[Any] = session.call_all([padding, *commands])
         self.without_reply.remove(self.sent)
         self.errors.update(it.split()[0] for it in replies if isinstance(it, str))
+        assert "READONLY" not in str(replies)
         if replies[-1] in (b"OK", [b"OK", b"OK"]):
             self.answered = self.sent
         elif replies[-1].split()[0] in REFUSALS:
@@ -190,6 +194,20 @@ class Round:
         return how
 
 
+def check_way_back(directory: Path, writers: list[Writer]) -> str:
+    """Starts Valkey on a copy, and returns the path that this has taken."""
+    with tempfile.TemporaryDirectory() as copy:
+        shutil.copytree(directory, copy, ignore=lambda *_: ["dump.rdb.piccolo"], dirs_exist_ok=True)
+        try:
+            with running(Path(copy), "--appendonly", "yes", program=VALKEY) as valkey:
+                for writer in writers:
+                    number = writer.number_in(valkey.client.call("MGET", *writer.keys))
+                    assert writer.follows(number, writer.answered), "Valkey has stale data"
+        except NotStarted:
+            return "Redis refuses"
+    return "Redis starts"
+
+
 def check(server: Server, writers: list[Writer], file: Path, is_file_final: bool) -> None:
     line = " ".join(["MGET", "doomed", *(key for it in writers for key in it.keys)])
     live: Any = server(line)
@@ -219,7 +237,7 @@ def test_no_answered_write_is_lost_and_no_refused_one_is_kept(
     policies = ["always", "everysec", "everysec" if seed % 2 else "no"]
     for number in range(ROUNDS_MAX):
         options = ["--appendfsync", random.choice(policies)]
-        options += ["--save", random.choice(["1 1", "900 1"])]
+        options += ["--save", random.choice(["1 1", "900 1", ""])]
         print("round", number, *options)
         program, done = [*preload.prefix, *OURS], Event()
         with (
@@ -240,7 +258,7 @@ def test_no_answered_write_is_lost_and_no_refused_one_is_kept(
                 run.result()
         (small_disk / "filler").unlink(missing_ok=True)
         is_file_final = "DB saved" in log.partition("before the stop")[2]
-        paths.update([how, *["final save"] * is_file_final])
+        paths.update([how, check_way_back(small_disk, writers), *["final save"] * is_file_final])
         paths.update(name for name, line in LINES_OF_PATHS.items() if line in log)
         for writer in writers:
             paths.update(writer.errors)

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.harness.nodes import cluster
-from tests.harness.project import PICCOLO, ROOT
+from tests.harness.ports import reserved_ports
+from tests.harness.project import CERIALIZER, PICCOLO, ROOT
 from tests.harness.redis_directory import OLD_FILE, OURS, VALKEY, NotStarted, ask_file, running
 from tests.harness.resp import Refused, encode
 from tests.harness.waiting import PATIENCE, until
@@ -159,6 +160,28 @@ def test_data_that_the_format_cannot_hold_fails_the_save_unless_dropped(tmp_path
     assert ask_file(tmp_path / "dump.rdb", "DBSIZE") == b"0"
     with pytest.raises(NotStarted, match="one of"), running(tmp_path, flags[0], "redis-1"):
         pass
+
+
+def put_with_content_type(node_port: int) -> None:
+    with reserved_ports(1) as [port]:
+        flags = f"--listen 127.0.0.1:{port} --nodes 127.0.0.1:{node_port}"
+        put = f"curl -fs -X PUT -H content-type:text/csv -d new 127.0.0.1:{port}/v1/kv/state"
+        with subprocess.Popen([CERIALIZER, *flags.split()]) as gateway:
+            try:
+                assert until(PATIENCE, lambda: subprocess.call(put.split()) == 0)
+            finally:
+                gateway.kill()
+
+
+def test_a_content_type_stops_no_save_and_no_download(tmp_path: Path) -> None:
+    with running(tmp_path) as server:
+        put_with_content_type(server.port)
+        server.stop("SHUTDOWN SAVE")
+        assert "dropped the content type of 1 key" in server.log.read_text()
+    with cluster(PICCOLO, 1, []) as [node]:
+        put_with_content_type(node.port)
+        shell(ROUTINES["sync"], node.port, tmp_path)
+    assert [ask_file(tmp_path / it) for it in ("dump.rdb", "backup")] == [b"new"] * 2
 
 
 def test_two_servers_in_one_dir_keep_their_own_keys(tmp_path: Path) -> None:

@@ -20,16 +20,13 @@ use super::stream::StreamEncoder;
 
 /// The server that will load the file, and what may be left out for it.
 pub(super) struct Target {
-    /// `None` is Redis 7.0 and every later server.
-    pub(super) format: Option<Format>,
+    pub(super) format: Format,
+    /// Whether every later release of that server must load the file too.
+    pub(super) is_portable: bool,
+    /// The server that the data has come from, which the file records.
+    pub(super) origin: Option<Format>,
     pub(super) databases: u32,
     pub(super) drop: Vec<Droppable>,
-}
-
-impl Target {
-    pub(super) fn format(&self) -> Format {
-        self.format.unwrap_or(Format::Redis7)
-    }
 }
 
 /// The file is useless once the report has a refusal, but the other keys are still checked.
@@ -56,11 +53,11 @@ impl<'a, W: Write> Encoder<'a, W> {
         }
         report.library_count = libraries.len();
         for code in libraries {
-            for (obstacle, line) in library_obstacles(code, target.format() == Format::Valkey9) {
+            for (obstacle, line) in library_obstacles(code, target.format.is_valkey()) {
                 report.refuse_library(code, line, obstacle);
             }
         }
-        let out = Writer::new(sink, target.format(), now.0 / 1000, libraries)?;
+        let out = Writer::with_origin(sink, target.format, target.origin, now.0 / 1000, libraries)?;
         Ok(Self { target, directory, now, out, report })
     }
 
@@ -94,7 +91,7 @@ impl<'a, W: Write> Encoder<'a, W> {
         }
         let mut length = Vec::new();
         encode::write_length(bytes.len() as u64, &mut length);
-        self.start_key(key, self.target.format().type_code(None))?;
+        self.start_key(key, self.target.format.type_code(None))?;
         self.out.write_all(&length)?;
         self.out.write_all(bytes)
     }
@@ -112,7 +109,7 @@ impl<'a, W: Write> Encoder<'a, W> {
         if self.drops(Droppable::JsonType) {
             return self.add_string(key, &root.text(), false);
         }
-        if self.target.format() != Format::Valkey9 && is_too_deep_for_redis(root) {
+        if !self.target.format.is_valkey() && is_too_deep_for_redis(root) {
             self.report.refuse(key, Obstacle::DeepJson);
         }
         self.report.has_documents = true;
@@ -124,7 +121,7 @@ impl<'a, W: Write> Encoder<'a, W> {
         if self.drops(Droppable::BloomFilters) {
             return Ok(());
         }
-        if self.target.format() == Format::Valkey9 {
+        if self.target.format.is_valkey() {
             self.report.refuse(key, Obstacle::BloomFilter);
             return Ok(());
         }
@@ -159,7 +156,7 @@ impl<'a, W: Write> Encoder<'a, W> {
             hash.start(count, &mut buffer).code
         } else {
             encode::write_length(count as u64, &mut buffer);
-            self.target.format().type_code(Some(kind))
+            self.target.format.type_code(Some(kind))
         };
         self.start_key(key, code)?;
         collection.visit(self.now, |it, at| {
@@ -176,17 +173,17 @@ impl<'a, W: Write> Encoder<'a, W> {
         if self.drops(Droppable::FieldTtls) {
             return None;
         }
-        let hash = ExpiringHash::new(self.target.format(), first..=last);
-        match (hash, self.target.format()) {
-            (None, Format::Redis7) => self.report.refuse(key, Obstacle::FieldTtl),
-            (None, _) => self.report.refuse(key, Obstacle::DistantFieldTtl),
+        let hash = ExpiringHash::new(self.target.format, first..=last);
+        match (hash, self.target.format.has_field_ttls()) {
+            (None, false) => self.report.refuse(key, Obstacle::FieldTtl),
+            (None, true) => self.report.refuse(key, Obstacle::DistantFieldTtl),
             _ => {}
         }
         hash
     }
 
     fn add_stream(&mut self, key: Key<'_>, collection: &mut Collection<'_>) -> io::Result<()> {
-        let mut stream = StreamEncoder::new(self.target.format(), self.directory);
+        let mut stream = StreamEncoder::new(self.target.format, self.directory);
         collection.visit(self.now, |element, _| stream.add(element))?;
         // Ids that are dropped count as expired, so that they need no names.
         let drops_ids = self.target.drop.contains(&Droppable::IdempotentIds);
@@ -196,20 +193,22 @@ impl<'a, W: Write> Encoder<'a, W> {
             return Ok(());
         };
         self.check_stream(key, &mut state);
-        if self.target.format.is_none() && !stream.is_portable {
-            self.report.refuse(key, Obstacle::UnportableString);
+        if !stream.is_portable && self.target.format.has_old_listpacks() {
+            self.report.needs_old_server = true;
+            if self.target.is_portable {
+                self.report.refuse(key, Obstacle::UnportableString);
+            }
         }
-        self.report.needs_redis_7 |= self.target.format() == Format::Redis7 && !stream.is_portable;
-        self.start_key(key, self.target.format().type_code(Some(Kind::Stream)))?;
+        self.start_key(key, self.target.format.type_code(Some(Kind::Stream)))?;
         stream.write(&state, &mut self.out)
     }
 
     fn check_stream(&mut self, key: Key<'_>, state: &mut State) {
-        let format = self.target.format();
+        let format = self.target.format;
         if state.has_idempotence() && self.drops(Droppable::IdempotentIds) {
             (state.idempotence, state.producers) = (Idempotence::default(), Vec::new());
         }
-        if format != Format::Redis8 && state.has_idempotence() {
+        if !format.has_idempotence() && state.has_idempotence() {
             self.report.refuse(key, Obstacle::Idempotence);
         }
         if format != Format::Redis8 && state.has_released_entries() {
@@ -254,7 +253,13 @@ mod tests {
 
     #[test]
     fn a_document_that_lacks_its_last_elements_is_refused() {
-        let target = Target { format: None, databases: 16, drop: Vec::new() };
+        let target = Target {
+            format: Format::Redis7,
+            is_portable: true,
+            origin: None,
+            databases: 16,
+            drop: Vec::new(),
+        };
         let (directory, mut operations) = (std::env::temp_dir(), Vec::new());
         let elements = piccolo_json::Text::string(&"x".repeat(5000)).to_list();
         (0..3).for_each(|at| Operation::Insert(at, &elements[at]).write(&mut operations));
@@ -265,6 +270,6 @@ mod tests {
             Encoder::new(&target, &directory, UnixMillis(0), &[], io::sink()).unwrap();
         let key = Key { database: 0, name: b"k", expires: None };
         encoder.add_document(key, &mut document).unwrap();
-        assert!(encoder.report.refusal(target.format()).unwrap().contains("incomplete"));
+        assert!(encoder.report.refusal(target.format).unwrap().contains("incomplete"));
     }
 }

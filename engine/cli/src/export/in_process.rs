@@ -45,8 +45,8 @@ impl Choices {
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
             "format" => {
-                let advice =
-                    || format!("write one of: {}", Format::ALL.map(Format::name).join(" "));
+                let names: Vec<_> = Format::KNOWN.iter().map(|it| it.name()).collect();
+                let advice = || format!("write one of: {}", names.join(" "));
                 self.format = Some(Format::named(value.as_bytes()).ok_or_else(advice)?);
             }
             "drop" => {
@@ -86,8 +86,8 @@ pub struct Export<'a> {
     pub choices: &'a Choices,
     /// Without the keys, the file has only the function libraries.
     pub has_keys: bool,
-    /// Whether to try Valkey's format first for data that Redis 7.0 cannot hold.
-    pub prefers_valkey: bool,
+    /// The server that the data has come from, and is likely to return to.
+    pub origin: Option<Format>,
 }
 
 /// A connection to a node of this process.
@@ -119,18 +119,36 @@ impl Exporter {
     ) -> Result<String, Error> {
         write_guard::with(Box::new(guard), || {
             let snapshot = self.snapshot(export)?;
-            let mut refusals = Vec::new();
+            let (mut refusals, mut refusal_of_origin) = (Vec::new(), String::new());
             for target in export.targets() {
-                let report = snapshot.convert(&target, export.directory, file)?;
-                let Some(refusal) = report.refusal(target.format()) else {
-                    let summary = format!("{} for {}\n{report}", report.keys(), target.format());
+                let (report, format) =
+                    (snapshot.convert(&target, export.directory, file)?, target.format);
+                let Some(refusal) = report.refusal(format) else {
+                    let summary =
+                        format!("{} for {format}\n{report}{refusal_of_origin}", report.keys());
                     return Ok(summary.trim_end().replace('\n', "; "));
                 };
-                refusals.push(refusal);
+                if !target.is_portable {
+                    refusal_of_origin.clone_from(&refusal);
+                }
+                // An older format's obstacles may be none in the latest.
+                if export.choices.format.is_some()
+                    || matches!(format, Format::Redis8 | Format::Valkey9)
+                {
+                    refusals.push(refusal);
+                }
             }
-            // The oldest format's obstacles may be none in the others.
-            Err(Error::Unfit(refusals[refusals.len().saturating_sub(2)..].join("; ")))
+            Err(Error::Unfit(refusals.join("; ")))
         })
+    }
+
+    /// Waits until each shard has paused its clients' writes, and the running ones have ended.
+    ///
+    /// # Errors
+    ///
+    /// If that takes too long.
+    pub fn pause_writes(&mut self) -> Result<(), Error> {
+        Ok(self.0.call(&[b"CLIENT", b"PAUSE", b"50", b"WRITE"]).map(drop)?)
     }
 
     /// Waits until the node's writes so far are durable.
@@ -172,15 +190,32 @@ pub fn verify(path: &Path) -> io::Result<()> {
 }
 
 impl Export<'_> {
+    /// The format that all servers load, that of the origin, and then the others.
     fn targets(self) -> Vec<Target> {
-        let formats: &[_] = match self.choices.format {
-            chosen @ Some(_) => &[chosen],
-            None if self.prefers_valkey => &[None, Some(Format::Valkey9), Some(Format::Redis8)],
-            None => &[None, Some(Format::Redis8), Some(Format::Valkey9)],
+        // Redis has no content types, and SYNC has no way to ask for this.
+        let drop = [&self.choices.drop[..], &[Droppable::ContentTypes]].concat();
+        let origin = self.origin;
+        let target = |format, is_portable| Target {
+            format,
+            is_portable,
+            origin,
+            databases: u32::MAX,
+            drop: drop.clone(),
         };
-        let drop = &self.choices.drop;
-        let target = |&format| Target { format, databases: u32::MAX, drop: drop.clone() };
-        formats.iter().map(target).collect()
+        if let Some(chosen) = self.choices.format {
+            return vec![target(chosen, false)];
+        }
+        let mut others: Vec<_> =
+            Format::KNOWN.iter().copied().filter(|it| it.has_field_ttls()).collect();
+        if let Some(origin) = origin {
+            let rank = |format| Format::KNOWN.iter().position(|it| *it == format);
+            others.retain(|it| it.is_valkey() != origin.is_valkey() || rank(*it) > rank(origin));
+            others.sort_by_key(|it| it.is_valkey() != origin.is_valkey());
+        }
+        let mut targets = vec![target(Format::Redis7, true)];
+        targets.extend(origin.map(|it| target(it, false)));
+        targets.extend(others.into_iter().map(|it| target(it, true)));
+        targets
     }
 }
 

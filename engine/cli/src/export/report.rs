@@ -61,7 +61,7 @@ impl Obstacle {
             }
             Self::Idempotence => [
                 "with idempotent ids or their settings",
-                "use --format redis-8.8, or --drop idempotent-ids",
+                "use --format redis-8.6 or redis-8.8, or --drop idempotent-ids",
             ],
             Self::UnnamedIdempotentIds => [
                 "with idempotent ids from an earlier Piccolo",
@@ -100,7 +100,7 @@ pub(super) struct Report {
     /// The number of keys or libraries that `--drop` has affected.
     pub(super) dropped: BTreeMap<Droppable, usize>,
     pub(super) resets_active_times: bool,
-    pub(super) needs_redis_7: bool,
+    pub(super) needs_old_server: bool,
     pub(super) has_documents: bool,
     pub(super) has_filters: bool,
     /// The number of keys or libraries with each obstacle, and the first of them.
@@ -170,7 +170,7 @@ impl fmt::Display for Report {
                 "note: to load the file, Redis or Valkey needs each library to be valid Lua 5.1"
             )?;
         }
-        if self.needs_redis_7 {
+        if self.needs_old_server {
             writeln!(out, "note: newer servers can crash on a stream in this file: use --format")?;
         }
         if self.resets_active_times {

@@ -23,8 +23,8 @@ pub(super) fn to_payload(
         let document = document.ok_or(PayloadError::Damaged)?;
         return Ok(payload::build_module(|to| write_document(&document.root().text(), to)));
     }
-    if format == Some(Format::Valkey9) {
-        return Err(PayloadError::NotInFormat(Format::Valkey9, "the Bloom filters of Redis"));
+    if let Some(format) = format.filter(|it| it.is_valkey()) {
+        return Err(PayloadError::NotInFormat(format, "the Bloom filters of Redis"));
     }
     let header = layout::read_header(value).ok_or(PayloadError::Damaged)?;
     if header.bitmap_bytes() > VALUE_BYTES_MAX as u64 {

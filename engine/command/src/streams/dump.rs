@@ -76,7 +76,9 @@ pub(crate) fn to_payload(
         Format::Redis7 if !strings.all(encode::is_portable_in_stream) => Format::Valkey9,
         oldest => oldest,
     });
-    if format != Format::Redis8 && state.oldest_format() == Format::Redis8 {
+    if state.has_idempotence() && !format.has_idempotence()
+        || state.has_released_entries() && format != Format::Redis8
+    {
         return Err(PayloadError::NotInFormat(format, "the state of XNACK or idempotent XADD"));
     }
     Ok(payload::build(|to| {

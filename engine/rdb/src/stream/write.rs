@@ -4,7 +4,8 @@ use std::convert::Infallible;
 
 use super::{
     ACTIVE_TIMES_TAG, Consumer, Group, Idempotence, Pending, Producer, SAME_FIELDS_FLAG, State,
-    TYPE_WITH_ACTIVE_TIMES, TYPE_WITH_COUNTERS, TYPE_WITH_RELEASED, halves_of_id,
+    TYPE_WITH_ACTIVE_TIMES, TYPE_WITH_COUNTERS, TYPE_WITH_IDEMPOTENCE, TYPE_WITH_RELEASED,
+    halves_of_id,
 };
 use crate::encode::{ValueType, string, write_length};
 use crate::format::Format;
@@ -24,7 +25,7 @@ pub fn stream<'a>(
     stream_for(state.oldest_format(), count, entries, state, to)
 }
 
-/// As [`stream`], in the type of `format`. That must be Redis 8.8 if [`State::oldest_format`] is.
+/// As [`stream`], in the type of `format`. That must hold `state`, as Redis 8.8 always does.
 pub fn stream_for<'a>(
     format: Format,
     count: usize,
@@ -64,7 +65,10 @@ pub(crate) fn type_code(format: Format) -> u8 {
     match format {
         Format::Redis7 => TYPE_WITH_COUNTERS,
         Format::Redis8 => TYPE_WITH_RELEASED,
-        Format::Valkey9 => TYPE_WITH_ACTIVE_TIMES,
+        Format::Redis86 => TYPE_WITH_IDEMPOTENCE,
+        Format::Redis74 | Format::Valkey8 | Format::Valkey90 | Format::Valkey9 => {
+            TYPE_WITH_ACTIVE_TIMES
+        }
     }
 }
 
@@ -99,7 +103,7 @@ impl State {
         for group in &self.groups {
             write_group(group, format, to, &mut write_pending)?;
         }
-        if format == Format::Redis8 {
+        if format.has_idempotence() {
             write_idempotence(self.idempotence, &self.producers, to);
         }
         Ok(())

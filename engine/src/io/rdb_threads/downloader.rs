@@ -50,7 +50,7 @@ fn send(
     let (has_keys, dump) = (download.content == Content::All, context.dump.clone());
     let export = match &dump {
         Some(dump) => Export { directory, has_keys, ..dump.export() },
-        None => Export { directory, has_keys, choices: &Choices::default(), prefers_valkey: false },
+        None => Export { directory, has_keys, choices: &Choices::default(), origin: None },
     };
     let watched = download.clone();
     let guard = move |bytes| match &context.wal {
@@ -62,7 +62,8 @@ fn send(
         io::Error::other(format!("cannot write to {}: {error}", directory.display()))
     })?;
     let mut file = &staged.file;
-    exporter.write(export, file, guard.clone())?;
+    let summary = exporter.write(export, file, guard.clone())?;
+    tracing::info!("sending an RDB file that has {summary}");
     drop(exporter);
     file.rewind()?;
     let mut part = format!("${}\r\n", file.metadata()?.len()).into_bytes();

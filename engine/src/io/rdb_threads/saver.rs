@@ -28,6 +28,8 @@ pub(in crate::io) struct Saver {
     /// Periodic saves are retried every few seconds, and only the first failure is logged.
     has_failed: bool,
     has_saved_finally: bool,
+    /// Whether `appendonly` has been `yes`, and so may be in Redis' configuration.
+    appends: bool,
 }
 
 impl Saver {
@@ -36,6 +38,7 @@ impl Saver {
         let dump = context.dump.clone()?;
         Some(Self {
             context,
+            appends: dump.files.is_append_only,
             dump,
             settings,
             running: None,
@@ -51,6 +54,10 @@ impl Saver {
 
     /// Ends and starts saves. Returns whether the node must stop now.
     pub(in crate::io) fn poll(&mut self, now: Now, shards: &mut ReactorQueues) -> bool {
+        if !self.appends && self.settings.directive("appendonly").eq_ignore_ascii_case("yes") {
+            self.appends = true;
+            self.dump.block_redis();
+        }
         if let Some((purpose, thread)) = &self.running
             && let Some(outcome) = thread.poll(shards)
             && self.finish(now, *purpose, outcome)
@@ -75,8 +82,7 @@ impl Saver {
             StopSignal::Interrupt => "shutdown-on-sigint",
         });
         let has = |word| words.split_whitespace().any(|it| it.eq_ignore_ascii_case(word));
-        let has_points = !self.settings.directive("save").trim().is_empty();
-        (has("save") || has_points && !has("nosave"))
+        (has("save") || self.settings.saves_at_stop() && !has("nosave"))
             && !self.is_stopping()
             && self.context.requests().request_save(Purpose::Stop).is_some()
     }
@@ -109,10 +115,6 @@ impl Saver {
     }
 
     fn start_thread(&self, purpose: Purpose) -> io::Result<ClientThread<Outcome>> {
-        if purpose.is_final() {
-            tracing::info!("saving the RDB file before the stop: writes are refused");
-            self.context.requests().set_refuses_writes(true);
-        }
         let (context, dump) = (self.context.clone(), self.dump.clone());
         let dir = dump.files.dir.clone();
         let guard = move |bytes| {
@@ -121,13 +123,14 @@ impl Saver {
             }
             context.wal.as_ref().map_or(Ok(()), |wal| wal.check(&context.shards, &dir, bytes))
         };
-        let appends = self.settings.directive("appendonly").eq_ignore_ascii_case("yes");
+        let (context, appends) = (self.context.clone(), self.appends);
         ClientThread::start("rdb-save", self.context.reactor.clone(), move |connect| {
-            let summary = dump.save(&mut Exporter::new(connect), guard)?;
-            if purpose.is_final() && appends {
-                dump.link_as_aof();
+            let exporter = &mut Exporter::new(connect);
+            if purpose.is_final() {
+                save_finally(&context, &dump, exporter, appends, guard)
+            } else {
+                dump.save(exporter, guard)
             }
-            Ok(summary)
         })
     }
 
@@ -144,7 +147,42 @@ impl Saver {
         self.running = None;
         self.has_failed = outcome.is_err() && !is_canceled;
         self.has_saved_finally = outcome.is_ok() && purpose.is_final();
-        self.context.requests().set_refuses_writes(self.has_saved_finally);
-        self.saves().finish(now, outcome.err())
+        let stops = self.saves().finish(now, outcome.err());
+        if !self.is_stopping() {
+            self.context.requests().set_pauses_writes(false);
+        }
+        stops
     }
+}
+
+/// Saves a file that has every acknowledged write. The writes that follow wait.
+fn save_finally(
+    context: &RdbContext,
+    dump: &DumpFile,
+    exporter: &mut Exporter,
+    appends: bool,
+    guard: impl Fn(usize) -> io::Result<()> + Clone + 'static,
+) -> Outcome {
+    let requests = context.requests();
+    requests.set_pauses_writes(true);
+    // The refusal stops only what has outlasted the pause.
+    drop(exporter.pause_writes());
+    requests.set_refuses_writes(true);
+    let is_unchanged = || {
+        requests.saves().is_some_and(|it| it.unsaved_changes(change_count(&context.shards)) == 0)
+    };
+    // After this pause, each shard refuses writes, and has published its count.
+    if appends && is_unchanged() && exporter.pause_writes().is_ok() && is_unchanged() {
+        dump.offer_last_save_as_aof();
+    }
+    tracing::info!("saving the RDB file before the stop: writes wait");
+    let outcome = dump.save(exporter, guard.clone());
+    if outcome.is_ok() {
+        dump.finish_for_redis(appends, guard);
+    } else if requests.saves().is_some_and(|it| !it.is_stopping()) {
+        // All shards must accept writes again before any of them resumes its clients.
+        requests.set_refuses_writes(false);
+        drop(exporter.pause_writes());
+    }
+    outcome
 }

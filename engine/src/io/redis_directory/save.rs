@@ -1,15 +1,17 @@
 //! Replaces the RDB file. After a crash at any step, the file is the old or the new one, and the
 //! [markers](super::markers) say that the WAL has its data.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs::{self, File, Metadata};
+use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use piccolo_cli::export::in_process::{Error, Export, Exporter};
 use piccolo_cli::staged_file::StagedFile;
 use piccolo_os::sync_directory;
+use piccolo_rdb::{Format, origin};
 
+use super::aof::Aof;
 use super::dump::{Dump, fingerprint, modified_unix_seconds};
 use super::markers::{LOADED, Markers, SAVED};
 use crate::config::{RedisFiles, ServeConfig};
@@ -29,9 +31,8 @@ pub(in crate::io) struct DumpFile {
     /// The fingerprint of the file that this process has last saved. Without a data directory, it
     /// starts as that of the loaded file, if Piccolo has written that.
     own: Mutex<Option<Vec<u8>>>,
-    prefers_valkey: OnceLock<bool>,
-    /// Release 0.5.0 does not start beside any AOF.
-    may_leave_aof: bool,
+    origin: Option<Format>,
+    aof: Aof,
 }
 
 impl DumpFile {
@@ -46,15 +47,8 @@ impl DumpFile {
         }
         let is_own = directory.is_none() && after_header(&files.dump()).starts_with(FIRST_FIELD);
         let own = is_own.then(|| Some(Dump::find(&files.dump()).ok()??.fingerprint)).flatten();
-        let may_leave_aof = directory.is_some()
-            && config.given.compatible_with.is_none_or(|release| release.version >= (0, 6));
-        Some(Self {
-            files,
-            directory,
-            own: own.into(),
-            prefers_valkey: OnceLock::new(),
-            may_leave_aof,
-        })
+        let (origin, aof) = (find_origin(&files), Aof::new(&files, config.given.compatible_with));
+        Some(Self { files, directory, own: own.into(), origin, aof })
     }
 
     /// Before an existing WAL is opened for writing: the file's time, unless it has all that data.
@@ -76,6 +70,7 @@ impl DumpFile {
             .and_then(|new| Ok((exporter.write(self.export(), &new.file, guard.clone())?, new)));
         // After the snapshot, so that the WAL has the file's data. A failed save also gets this.
         let synced = self.directory.as_ref().map_or(Ok(()), |_| exporter.sync_wal());
+        self.aof.withdraw()?;
         let (summary, new) = written?;
         synced?;
         guard(0)?;
@@ -88,17 +83,45 @@ impl DumpFile {
             directory: &self.files.dir,
             choices: &self.files.choices,
             has_keys: true,
-            prefers_valkey: *self.prefers_valkey.get_or_init(|| self.has_file_of_valkey()),
+            origin: self.origin,
         }
     }
 
-    /// After a final save. With `appendonly yes`, Redis ignores the RDB file and would start empty,
-    /// but it reads the same bytes as an AOF.
-    pub(in crate::io) fn link_as_aof(&self) {
-        let (dump, aof) = (self.files.dump(), self.files.dir.join(&self.files.appendfilename));
-        let link = || fs::hard_link(&dump, &aof).and_then(|()| sync_directory(&self.files.dir));
-        if !self.may_leave_aof || link().is_err() {
-            tracing::warn!("Redis and Valkey load {} only with `appendonly no`", dump.display());
+    /// For `appendonly yes`, before a write that Redis would not find.
+    pub(in crate::io) fn block_redis(&self) {
+        self.aof.block_redis();
+    }
+
+    /// Before a final save with `appendonly yes`, if nothing has changed since the last save. A
+    /// kill during the export then leaves a directory that Redis can use.
+    pub(in crate::io) fn offer_last_save_as_aof(&self) {
+        let own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = Dump::find(&self.files.dump()).ok().flatten();
+        if found.is_some_and(|it| own.as_ref() == Some(&it.fingerprint)) {
+            drop(self.aof.offer(|aof| link(&self.files.dump(), aof)));
+        }
+    }
+
+    /// After a final save. With `appendonly yes`, Redis ignores the RDB file, but it reads the same
+    /// bytes as an AOF.
+    pub(in crate::io) fn finish_for_redis(
+        &self,
+        appends: bool,
+        guard: impl Fn(usize) -> io::Result<()>,
+    ) {
+        let dump = self.files.dump();
+        let outcome = match appends {
+            true => self.aof.offer(|aof| self.link_or_copy(&dump, aof, guard)),
+            false if self.directory.is_some() => self.aof.unblock_redis(),
+            false => Ok(()),
+        };
+        if let Err(error) = outcome {
+            tracing::warn!(
+                "Redis and Valkey will not start here ({error}): to let them load {}, remove {}, \
+                 and set `appendonly no`",
+                dump.display(),
+                self.aof.manifest.display()
+            );
         }
     }
 
@@ -121,8 +144,7 @@ impl DumpFile {
         let mark = |name, it: &[u8]| self.markers().map_or(Ok(()), |all| all.set(name, it));
         let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(old) = Dump::find(&self.files.dump())? {
-            // Some file systems have no permissions.
-            drop(new.file.set_permissions(old.path.metadata()?.permissions()));
+            copy_access(&new, &old.path.metadata()?);
             let is_marked =
                 self.markers().map_or(Ok(false), |it| it.has(SAVED, &old.fingerprint))?;
             if is_marked || own.as_ref() == Some(&old.fingerprint) {
@@ -147,16 +169,7 @@ impl DumpFile {
             }
             kept.add_extension("next");
         }
-        if fs::hard_link(&old.path, &kept).is_ok() {
-            sync_directory(&self.files.dir)?;
-        } else {
-            let (metadata, mut copy) =
-                (old.path.metadata()?, StagedFile::create(&self.files.dir, MODE)?);
-            guard(metadata.len() as usize)?;
-            drop(copy.file.set_permissions(metadata.permissions()));
-            io::copy(&mut File::open(&old.path)?, &mut copy.file)?;
-            copy.persist(&kept)?;
-        }
+        self.link_or_copy(&old.path, &kept, guard)?;
         tracing::warn!(
             "the previous RDB file is kept as {}: delete it when you no longer need it",
             kept.display()
@@ -164,15 +177,48 @@ impl DumpFile {
         Ok(())
     }
 
-    /// Whether Valkey has written the RDB file, or one of its originals.
-    fn has_file_of_valkey(&self) -> bool {
-        let name = self.files.dbfilename.as_os_str().as_encoded_bytes();
-        let mut entries = fs::read_dir(&self.files.dir).into_iter().flatten().flatten();
-        entries.any(|entry| {
-            entry.file_name().as_encoded_bytes().starts_with(name)
-                && after_header(&entry.path()).starts_with(b"\xfa\x0avalkey-ver")
+    /// Some file systems have no hard links.
+    fn link_or_copy(
+        &self,
+        from: &Path,
+        to: &Path,
+        guard: impl Fn(usize) -> io::Result<()>,
+    ) -> io::Result<()> {
+        link(from, to).or_else(|_| {
+            let (metadata, mut copy) =
+                (from.metadata()?, StagedFile::create(&self.files.dir, MODE)?);
+            guard(metadata.len() as usize)?;
+            copy_access(&copy, &metadata);
+            io::copy(&mut File::open(from)?, &mut copy.file)?;
+            copy.persist(to)
         })
     }
+}
+
+fn link(from: &Path, to: &Path) -> io::Result<()> {
+    fs::hard_link(from, to)?;
+    to.parent().map_or(Ok(()), sync_directory)
+}
+
+/// Keeps a file readable for the user of the replaced server.
+fn copy_access(new: &StagedFile<'_>, original: &Metadata) {
+    new.copy_owner(original);
+    // Some file systems have no permissions.
+    drop(new.file.set_permissions(original.permissions()));
+}
+
+/// The origin of the RDB file, or else that of its latest original.
+fn find_origin(files: &RedisFiles) -> Option<Format> {
+    let read = |path: PathBuf| {
+        origin::read(BufReader::new(path.is_file().then(|| File::open(&path).ok())??))
+    };
+    read(files.dump()).or_else(|| {
+        let prefix = files.dbfilename.with_added_extension("original-");
+        let prefix = prefix.as_os_str().as_encoded_bytes();
+        let entries = fs::read_dir(&files.dir).ok()?.flatten();
+        let originals = entries.filter(|it| it.file_name().as_encoded_bytes().starts_with(prefix));
+        read(originals.map(|it| it.path()).max_by_key(|it| modified_unix_seconds(it))?)
+    })
 }
 
 /// The start of an RDB file's first field; empty if there is none.
