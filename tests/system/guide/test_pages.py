@@ -164,7 +164,8 @@ def test_a_valkey_cluster_is_loaded_from_an_export(reader, monkeypatch):
     reader.types(export)
     reader.starts(serve, ready="valkey-cli -e -p 7000 DBSIZE")
     reader.types(move)
-    reader.types(f"{copy_libraries} | cat -v")
+    for port in ports:
+        assert reader.types(copy_libraries.replace("7001", str(port))) == "OK"
     assert reader.types(count) == "0"
     counts = [int(reader.types(f"valkey-cli -p {port} DBSIZE")) for port in ports]
     assert all(counts) and sum(counts) == 306
