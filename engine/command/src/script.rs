@@ -207,11 +207,14 @@ impl ScriptingState {
         }
     }
 
-    /// Updates [`ScriptGauges::memory_by_kind`].
+    /// Updates [`ScriptGauges::memory_by_kind`] and [`ScriptGauges::bytes`].
     pub fn publish_memory(&self) {
         let mut by_kind = [self.cache.bytes(), self.libraries.lock().last_known().bytes]
             .map(|bytes| ScriptMemory { vm_bytes: 0, source_bytes: bytes as u64 });
-        for vm in self.spare_machines.lock().iter().chain(&self.vm) {
+        let spare = self.spare_machines.lock();
+        self.gauges.set_bytes(self.vm.as_ref().map_or(0, Machine::bytes));
+        self.gauges.set_spare_bytes(spare.iter().map(Machine::bytes).sum());
+        for vm in spare.iter().chain(&self.vm) {
             by_kind[usize::from(vm.has_compiled_library())].vm_bytes += vm.bytes() as u64;
         }
         *self.gauges.memory_by_kind() = by_kind;

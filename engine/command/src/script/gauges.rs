@@ -118,8 +118,10 @@ pub trait NodeMemory:
 /// runs the scripts writes the metrics; any thread may read them, or kill.
 #[derive(Debug, Default)]
 pub struct ScriptGauges {
-    /// Memory used by the Lua VM.
+    /// Memory used by the shard's own Lua VM.
     bytes: AtomicU64,
+    /// The same for the idle VMs of scripts across slots, as of the shard's last tick.
+    spare_bytes: AtomicU64,
     cached_scripts: AtomicU64,
     timeout_count: AtomicU64,
     /// `IDLE`, or the kind of the running script and its flags.
@@ -141,9 +143,9 @@ pub struct ScriptGauges {
 }
 
 impl ScriptGauges {
-    /// Memory used by the Lua VM.
+    /// Memory used by the Lua VMs.
     pub fn bytes(&self) -> u64 {
-        self.bytes.load(Relaxed)
+        self.bytes.load(Relaxed) + self.spare_bytes.load(Relaxed)
     }
 
     /// The memory of scripts and of functions, as of the shard's last tick.
@@ -164,6 +166,10 @@ impl ScriptGauges {
     /// Records how much memory the Lua VM uses.
     pub(crate) fn set_bytes(&self, bytes: usize) {
         self.bytes.store(bytes as u64, Relaxed);
+    }
+
+    pub(crate) fn set_spare_bytes(&self, bytes: usize) {
+        self.spare_bytes.store(bytes as u64, Relaxed);
     }
 
     pub(crate) fn set_cached_scripts(&self, scripts: usize) {
