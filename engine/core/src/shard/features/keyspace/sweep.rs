@@ -24,6 +24,7 @@ use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::shard_message::Question;
 use piccolo_schema::shard_message::shard_sweep::SweepRead;
+use piccolo_store::KeyHasher;
 use piccolo_store::slot_set::SlotSet;
 
 use super::cursor::Cursor;
@@ -33,6 +34,7 @@ use super::slot_query::KeyNames;
 use crate::shard::protocol::failure::Failure;
 use crate::shard::protocol::fields::SweepAccess;
 use crate::shard::protocol::internal::Internal;
+use crate::shard::protocol::step::AttemptIds;
 use crate::shard::runtime::shard_query::ShardQuery;
 use crate::shard::runtime::task::{OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
@@ -98,7 +100,7 @@ impl Scan {
 }
 
 /// What the sweeps of a shard depend on, apart from their arguments.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SweepSettings {
     /// Whether every member has databases other than 0.
     pub(crate) has_databases: bool,
@@ -106,14 +108,14 @@ pub(crate) struct SweepSettings {
     pub(crate) allows_short_cursor: bool,
     /// The approximate number of keys per slot.
     pub(crate) keys_per_slot: usize,
-    /// Seeds RANDOMKEY.
-    pub(crate) seed: u64,
+    /// Each RANDOMKEY takes an id, whose hash is its seed. No other in the cluster has that id.
+    pub(crate) seeds: (AttemptIds, KeyHasher),
 }
 
 impl SweepSettings {
     /// The sweep for a command, or the error in its arguments.
     pub(crate) fn kind(
-        self,
+        &self,
         sweep: piccolo_command::Sweep,
         args: &Args<'_>,
     ) -> Result<SweepKind, &'static str> {
@@ -125,7 +127,10 @@ impl SweepSettings {
             }
             FlushAll | FlushDb => check_flush_mode(args, 1).map(|()| SweepKind::FlushDb)?,
             Keys => SweepKind::Keys { pattern: args.get(1).to_vec() },
-            RandomKey => SweepKind::RandomKey { seed: self.seed },
+            RandomKey => {
+                let (ids, hasher) = &self.seeds;
+                SweepKind::RandomKey { seed: hasher.hash(&ids.next().0) }
+            }
             Scan => {
                 let ScanOptions { cursor, count, match_and_type_args } = ScanOptions::parse(args)?;
                 let filter_args = match_and_type_args.into_iter().map(<[u8]>::to_vec).collect();
@@ -136,12 +141,12 @@ impl SweepSettings {
 
     /// The sweep for the next page of a scan, from cursor `from`.
     pub(crate) fn scan_page(
-        self,
+        &self,
         from: u64,
         keys_wanted: usize,
         filter_args: Vec<Vec<u8>>,
     ) -> SweepKind {
-        let (Self { keys_per_slot, allows_short_cursor, .. }, start_cursor) =
+        let (&Self { keys_per_slot, allows_short_cursor, .. }, start_cursor) =
             (self, Cursor::decode(from));
         let scan =
             Scan { start_cursor, keys_wanted, filter_args, keys_per_slot, allows_short_cursor };

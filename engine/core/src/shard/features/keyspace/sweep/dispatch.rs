@@ -18,8 +18,7 @@ pub(crate) fn sweep_settings(context: &Context) -> SweepSettings {
         has_databases: context.members.supports(SCRIPT_FEATURES),
         allows_short_cursor: context.members.supports(features::SHORT_CURSORS),
         keys_per_slot: average_keys_per_slot(context),
-        // Differs for every command, but is deterministic for replays.
-        seed: context.hasher.hash(&context.counters.commands.to_le_bytes()),
+        seeds: (context.attempt_ids.clone(), context.hasher),
     }
 }
 

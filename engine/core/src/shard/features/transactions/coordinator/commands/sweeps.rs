@@ -29,14 +29,10 @@ impl Call<'_> {
             Ok(kind) => kind,
             Err(text) => return Ok(error_reply(text)),
         };
-        match &mut kind {
-            SweepKind::Scan(scan) if number > LONG_SCAN_CALLS_MIN => {
-                scan.keys_wanted = scan.keys_wanted.max(LONG_SCAN_PAGE_KEYS);
-            }
-            SweepKind::RandomKey { seed } => {
-                *seed ^= self.coordinator.hasher.hash(&number.to_le_bytes());
-            }
-            _ => {}
+        if let SweepKind::Scan(scan) = &mut kind
+            && number > LONG_SCAN_CALLS_MIN
+        {
+            scan.keys_wanted = scan.keys_wanted.max(LONG_SCAN_PAGE_KEYS);
         }
         let sweep = Sweep::new(kind, &self.coordinator.locator, self.database, None);
         let mode = if sweep.writes() { RunMode::Keep } else { RunMode::Unlocked };
