@@ -27,7 +27,7 @@ pub struct Replace<'a> {
     pub undone_count: u32,
     pub time: Option<UnixMillis>,
     pub calls: Vec<Call<'a>>,
-    /// Past so many bytes of replies, only certain calls run.
+    /// The limit for the replies to the calls that are not certain.
     pub reply_bytes_max: u32,
 }
 

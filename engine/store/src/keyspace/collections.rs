@@ -241,6 +241,15 @@ impl Keyspace<'_> {
         self.save_move_target(key);
     }
 
+    /// Draws other seeds than the same transaction's earlier steps, which have the same time and
+    /// version.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_steps(mut self, step_count: u32) -> Self {
+        self.seeds_drawn = step_count.reverse_bits();
+        self
+    }
+
     /// An unpredictable random seed, which differs after each call, change and counted lookup.
     pub fn seed(&mut self, salt: u64) -> u64 {
         self.seeds_drawn = self.seeds_drawn.wrapping_add(1);

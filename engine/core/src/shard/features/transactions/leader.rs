@@ -266,7 +266,9 @@ impl Participant<'_> {
     fn abort(&mut self, id: AttemptId) {
         self.cancel_lock_wait(id);
         self.remove_empty_intent(id);
-        if self.unlock(id).is_some_and(|it| it.decision_slot.is_some()) {
+        let Some(holder) = self.unlock(id) else { return };
+        self.undo_uses(&holder.savepoints);
+        if holder.decision_slot.is_some() {
             self.mutate(|it| stored::remove_intent(it, id));
         }
     }
@@ -324,6 +326,7 @@ impl Participant<'_> {
             return false;
         }
         (holder.decision_slot, holder.active_at) = (Some(decision_slot), now);
+        holder.writes.release_savepoints();
         let intent = stored::encode_intent(decision_slot, &holder.writes.records);
         stored::require_format_for_intent(self.replicas, &intent);
         // `Commit` follows this step, so it cannot run in an earlier era than the route's.
@@ -358,9 +361,10 @@ impl Participant<'_> {
     /// Applies an attempt's records, and calls `and`, as one change. Publishes their events.
     fn apply_writes(
         &mut self,
-        LockHolder { writes, events, lookups, savepoints, .. }: LockHolder,
+        LockHolder { mut writes, events, lookups, savepoints, .. }: LockHolder,
         and: impl FnOnce(&mut Keyspace<'_>),
     ) {
+        writes.release_savepoints();
         replace::sample_calls(&mut self.env.context, savepoints);
         lookups.add_to(&mut self.env.context.counters.key_hits_and_misses);
         let (mut applied, has_lost_events) = (Ok(()), events.is_none());

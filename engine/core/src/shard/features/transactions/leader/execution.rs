@@ -31,6 +31,7 @@ use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{AttemptId, Commands, Run, RunMode, StepAnswer, TimeReport};
 use crate::shard::replicas::local_slot::LocalSlot;
 use crate::shard::replicas::read_only::changes_data;
+use crate::simulation::Path;
 
 const SCRIPT_WRITES_ERROR: &[u8] = b"-LIMIT a script across slots may write at most \
     script-memory-max to each slot. Nothing was changed; raise that setting.\r\n";
@@ -319,6 +320,7 @@ impl Participant<'_> {
             commands: command_settings,
             wall: run.time.unwrap_or(wall),
             version,
+            step_count: writes.step_count,
             database,
             hot_keys,
         };
@@ -367,6 +369,7 @@ impl TentativeStep<'_> {
         reply: &mut Vec<u8>,
         execute: impl FnOnce(&mut Keyspace<'_>, &mut Vec<u8>),
     ) -> Option<(TentativeChange, usize)> {
+        Path::TentativeStep.count();
         let Self { run, reads, view, writes, changes, lookups, spare } = self;
         let KeyspaceSettings { hasher, version, .. } = view;
         table.select(view.database);
@@ -442,6 +445,8 @@ struct KeyspaceSettings<'a> {
     commands: &'a CommandSettings,
     wall: UnixMillis,
     version: Version,
+    /// How many steps of the attempt have written in the slot.
+    step_count: u32,
     database: Database,
     hot_keys: &'a HotKeys,
 }
@@ -459,6 +464,7 @@ impl KeyspaceSettings<'_> {
             .open(tables, self.hasher, self.wall, self.version, Some(changes))
             .with_lookups(Some(lookups))
             .with_hot_keys(self.hot_keys)
+            .after_steps(self.step_count)
     }
 }
 

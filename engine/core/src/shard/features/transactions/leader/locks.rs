@@ -13,7 +13,7 @@ use piccolo_store::records::{self, Record};
 use super::blocked_clients::WokenClients;
 use super::hidden_keys::HiddenKey;
 use super::pending_writes::PendingWrites;
-use super::replace::Savepoint;
+use super::replace::{GuessedTime, Savepoint};
 use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::local_slot::{LocalSlot, TransitionState};
@@ -48,6 +48,7 @@ pub(crate) struct LockHolder {
     pub(super) lookups: PendingLookups,
     /// One before each call that a `Replace` may still roll back.
     pub(super) savepoints: Vec<Savepoint>,
+    pub(super) guessed_time: GuessedTime,
     pub(super) woken_clients: WokenClients,
     /// The time at which all its commands run, unless its coordinator has chosen one.
     pub(crate) wall: UnixMillis,

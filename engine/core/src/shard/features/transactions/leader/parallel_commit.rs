@@ -97,6 +97,7 @@ impl Participant<'_> {
             (decision_slot == self.slot, self.replicas.group(self.slot).map(Group::next_version));
         let holder = self.locks().holder(id).filter(|it| it.steps.len() == step_count as usize);
         let Some(holder) = holder else { return (Lost, Durability::None) };
+        holder.writes.release_savepoints();
         let bytes = holder.writes.records.len();
         holder.active_at = now;
         if decides && !(is_supported && (1..=STAGED_BYTES_MAX).contains(&bytes)) {

@@ -29,7 +29,7 @@ pub(super) use listing::MergedKeys;
 use patches::Patches;
 pub(super) use reads::Reads;
 
-/// The records of a deleted key are dropped if they have this size, and this share of all records,
+/// The records of deleted keys are dropped if they have this size, and this share of all records,
 /// which have to be indexed again.
 const SUPERSEDED_BYTES_MIN: usize = 64 << 10;
 const SUPERSEDED_SHARE_DIVISOR: usize = 16;
@@ -49,6 +49,8 @@ pub(crate) struct PendingWrites {
     copies: Option<Box<Copies>>,
     /// The bytes of the records that were applied again for steps that may read any key.
     repeated_bytes: usize,
+    /// How many steps have added records.
+    pub(super) step_count: u32,
     /// The records may be truncated, so each keeps its offset.
     pub(super) has_savepoints: bool,
     /// The [hidden keys](super::hidden_keys) that the records rename, or are going to.
@@ -64,6 +66,16 @@ struct Index {
     /// A record renames a client's key or clears, and so concerns more than one key.
     has_record_of_several_keys: bool,
     patches_by_key: BTreeMap<Vec<u8>, Patches>,
+    superseded: Superseded,
+}
+
+/// The records whose keys were deleted later.
+#[derive(Debug, Default)]
+struct Superseded {
+    ranges: Vec<Range<usize>>,
+    bytes: usize,
+    /// Such a record is short, but keeps a large value.
+    renames_hidden_key: bool,
 }
 
 /// Where a step runs.
@@ -92,16 +104,19 @@ pub(super) struct Originals<'a> {
 impl PendingWrites {
     /// Adds the records of a step.
     pub(crate) fn append(&mut self, records: Vec<u8>) {
+        self.step_count += u32::from(!records.is_empty());
         if let Some(missing) = self.copies.as_mut().and_then(|it| it.missing_records.as_mut()) {
             missing.extend_from_slice(&records);
         }
-        if let Ok(Some((database, Record::Delete(key)))) = records::take_next(&mut &records[..]) {
-            self.drop_superseded(database, key);
-        }
         if self.records.is_empty() {
             self.records = records;
-        } else {
-            self.records.extend(records);
+            return;
+        }
+        let deletes =
+            matches!(records::take_next(&mut &records[..]), Ok(Some((_, Record::Delete(_)))));
+        self.records.extend(records);
+        if deletes {
+            self.drop_superseded();
         }
     }
 
@@ -111,39 +126,36 @@ impl PendingWrites {
         Record::Rename(rename).write_in(Database::SYSTEM, &mut self.records);
     }
 
-    /// Drops the records of a key that is deleted next, so that a large value is not kept once for
-    /// each time that it was replaced.
-    fn drop_superseded(&mut self, database: Database, key: &[u8]) {
+    /// Says that no record is going to be rolled back. Returns the bytes that this has freed.
+    pub(super) fn release_savepoints(&mut self) -> usize {
+        if std::mem::take(&mut self.has_savepoints) { self.drop_superseded() } else { 0 }
+    }
+
+    /// Drops the records of keys that were deleted later, so that a large value is not kept once
+    /// for each time that it was replaced. Returns their length.
+    fn drop_superseded(&mut self) -> usize {
         let is_small = self.records.len() < SUPERSEDED_BYTES_MIN && self.hidden_keys.is_empty();
         if is_small || self.has_savepoints {
-            return;
+            return 0;
         }
         let index = self.index.get_or_insert_default().update(&self.records);
+        let Superseded { ranges, bytes, renames_hidden_key } = &mut index.superseded;
         let bytes_min = SUPERSEDED_BYTES_MIN.max(self.records.len() / SUPERSEDED_SHARE_DIVISOR);
-        let Some(ranges) = index.ranges_by_key.get(key) else { return };
-        // Only those since the last deletion, or a key that is often deleted costs quadratic time.
-        let is_superseded = |range: &&Range<usize>| {
-            matches!(records::take_next(&mut &self.records[range.start..]),
-                Ok(Some((of, record))) if !matches!(record, Record::Delete(_))
-                    && rename_of_hidden_key(of, record).map_or(of, |it| it.database) == database)
-        };
-        let ranges =
-            &ranges[ranges.len() - ranges.iter().rev().take_while(is_superseded).count()..];
-        // A deletion always precedes the rename of a hidden key.
-        let hidden_key = ranges.first().and_then(|it| hidden_key_in(&self.records[it.clone()]));
-        if index.has_record_of_several_keys
-            || hidden_key.is_none() && ranges.iter().map(Range::len).sum::<usize>() < bytes_min
-        {
-            return;
+        if *bytes < bytes_min && !*renames_hidden_key {
+            return 0;
         }
-        self.hidden_keys.retain(|it| Some(&it[..]) != hidden_key);
-        let (mut kept, mut start) = (Vec::new(), 0);
+        ranges.sort_unstable_by_key(|it| it.start);
+        let (mut kept, mut start, bytes) = (Vec::new(), 0, *bytes);
         for range in ranges {
+            if let Some(key) = hidden_key_in(&self.records[range.clone()]) {
+                self.hidden_keys.retain(|it| it != key);
+            }
             kept.extend_from_slice(&self.records[start..range.start]);
             start = range.end;
         }
         kept.extend_from_slice(&self.records[start..]);
         (self.records, self.index) = (kept, None);
+        bytes
     }
 
     /// Rolls back the later records, and returns their length.
@@ -335,13 +347,34 @@ impl Index {
                 Record::Rename(_) => rename_of_hidden_key(database, record).map(|it| it.target),
                 _ => record.key(),
             };
-            match key {
-                Some(key) => self.ranges_by_key.entry(key.to_vec()).or_default().push(range),
-                None => self.has_record_of_several_keys = true,
+            let Some(key) = key else {
+                self.has_record_of_several_keys = true;
+                continue;
+            };
+            let ranges = self.ranges_by_key.entry(key.to_vec()).or_default();
+            if matches!(record, Record::Delete(_)) && !self.has_record_of_several_keys {
+                self.superseded.add(records, ranges, database);
             }
+            ranges.push(range);
         }
         self.indexed_bytes = records.len();
         self
+    }
+}
+
+impl Superseded {
+    /// Takes a deleted key's `ranges` since its last deletion.
+    fn add(&mut self, records: &[u8], ranges: &[Range<usize>], database: Database) {
+        let is_superseded = |range: &&Range<usize>| {
+            matches!(records::take_next(&mut &records[range.start..]),
+                Ok(Some((of, record))) if !matches!(record, Record::Delete(_))
+                    && rename_of_hidden_key(of, record).map_or(of, |it| it.database) == database)
+        };
+        for range in ranges.iter().rev().take_while(is_superseded) {
+            self.renames_hidden_key |= hidden_key_in(&records[range.clone()]).is_some();
+            self.bytes += range.len();
+            self.ranges.push(range.clone());
+        }
     }
 }
 
@@ -404,5 +437,28 @@ mod tests {
             writes.append(encoded);
         }
         assert!(writes.records == expected);
+    }
+
+    #[test]
+    fn deleted_values_are_dropped_after_savepoints_and_beside_much_larger_ones() {
+        let (large, small) = (vec![0; 100 * SUPERSEDED_BYTES_MIN], vec![0; SUPERSEDED_BYTES_MIN]);
+        let append = |writes: &mut PendingWrites, record: Record<'_>| {
+            let mut encoded = Vec::new();
+            record.write_in(Database::FIRST, &mut encoded);
+            writes.append(encoded);
+        };
+        let version = Version::ZERO;
+        let write =
+            |key, bytes| Record::Patch(Patch { key, offset: 0, bytes, expires: None, version });
+        let mut writes = PendingWrites { has_savepoints: true, ..PendingWrites::default() };
+        append(&mut writes, write(b"kept", &large));
+        for _ in 0..2 {
+            for _ in 0..50 {
+                append(&mut writes, write(b"temporary", &small));
+                append(&mut writes, Record::Delete(b"temporary"));
+            }
+            writes.release_savepoints();
+            assert!(writes.records.len() < large.len() * 11 / 10);
+        }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use piccolo_command::footprint::Footprint;
 use piccolo_schema::database::Database;
 use piccolo_schema::shard_message::batch_step::{Call, Obstacle, Replace, Replaced};
 use piccolo_schema::time::UnixMillis;
@@ -23,17 +24,61 @@ use crate::simulation::Path;
 const REPLY_BYTES_MAX: usize = 16 << 20;
 /// After this CPU time, a step refuses the calls that follow a guess, since it blocks its shard.
 const CPU_TIME_MAX: Duration = Duration::from_millis(100);
-/// Reading the CPU time is a system call.
-const CALLS_PER_TIME_CHECK: usize = 16;
+/// The coordinator's budget covers this much CPU time of each call.
+const CHEAP_CALL_TIME: Duration = Duration::from_micros(25);
+/// What the calls that follow a guess may take beyond that, before any has proved to be needed.
+const GUESSED_TIME_MIN: Duration = Duration::from_millis(5);
+
+/// The CPU time of an attempt's calls that have followed a guess, beyond [`CHEAP_CALL_TIME`].
+#[derive(Debug, Default)]
+pub(super) struct GuessedTime {
+    total: Duration,
+    /// Of those that were not rolled back.
+    kept: Duration,
+    /// Of those that precede a certain call.
+    needed: Duration,
+}
+
+impl GuessedTime {
+    fn add(&mut self, call: &Call<'_>, time: Duration) {
+        if call.is_certain {
+            self.needed = self.kept;
+        } else {
+            self.total += time.saturating_sub(CHEAP_CALL_TIME);
+            self.kept += time.saturating_sub(CHEAP_CALL_TIME);
+        }
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.total > GUESSED_TIME_MIN + 2 * self.needed
+    }
+}
 
 /// A call, and the state of its attempt before it.
 #[derive(Debug)]
 pub(super) struct Savepoint {
     call: (Database, Kind, Vec<u8>),
+    state: State,
+    /// The call's keys, each with its use count for eviction.
+    use_counts: Vec<(Vec<u8>, u8)>,
+}
+
+#[derive(Debug, Default)]
+struct State {
     record_bytes: usize,
+    write_count: u32,
     event_count: usize,
     pop_count: usize,
     lookups: Lookups,
+    kept_time: Duration,
+}
+
+/// The length of a step's replies so far.
+#[derive(Default)]
+struct ReplyBytes {
+    total: usize,
+    /// Of the calls that follow a guess.
+    guessed: usize,
 }
 
 /// Shows calls that are final to the sampler of hot keys.
@@ -94,11 +139,17 @@ impl Participant<'_> {
     fn run_calls(&mut self, step: &Replace<'_>) -> (Replaced, Option<Demand>) {
         let times = [self.env.context.now.wall, TimeReport::NO_EXPIRY, UnixMillis(0)];
         let (id, mut answer) = (AttemptId(step.attempt), Replaced { times, ..Replaced::default() });
-        let (mut demand, mut reply_bytes, mut started_at) = (None::<Demand>, 0, None);
-        for (number, call) in (1_usize..).zip(&step.calls) {
-            let is_due = !call.is_certain && number.is_multiple_of(CALLS_PER_TIME_CHECK);
-            let now = self.scripts.timer.time_limit.clock.filter(|_| is_due).map(|read| read());
-            if now.is_some_and(|now| now > *started_at.get_or_insert(now) + CPU_TIME_MAX) {
+        let (mut demand, mut reply_bytes) = (None::<Demand>, ReplyBytes::default());
+        // Reading the CPU time is a system call.
+        let has_guesses = step.calls.iter().any(|it| !it.is_certain);
+        let clock = self.scripts.timer.time_limit.clock.filter(|_| has_guesses);
+        let read_clock = || clock.map_or(Duration::ZERO, |read| read());
+        let (started_at, mut step_time) = (read_clock(), Duration::ZERO);
+        for call in &step.calls {
+            if !call.is_certain
+                && (step_time > CPU_TIME_MAX
+                    || self.locks().holder(id).is_some_and(|it| it.guessed_time.is_exhausted()))
+            {
                 answer.obstacle.get_or_insert(Obstacle::Refusal);
                 break;
             }
@@ -115,7 +166,10 @@ impl Participant<'_> {
             };
             let result =
                 result.and_then(|()| self.run_call(step, call, &mut reply_bytes, &mut answer));
+            let time = read_clock().saturating_sub(started_at + step_time);
+            step_time += time;
             if let Some(holder) = self.locks().holder(id) {
+                holder.guessed_time.add(call, time);
                 holder.savepoints.push(savepoint);
             }
             if let Err(obstacle) = result {
@@ -133,7 +187,7 @@ impl Participant<'_> {
         &mut self,
         &Replace { attempt, time, reply_bytes_max, .. }: &Replace<'_>,
         call: &Call<'_>,
-        reply_bytes: &mut usize,
+        reply_bytes: &mut ReplyBytes,
         answer: &mut Replaced,
     ) -> Result<(), Obstacle> {
         let run = Run {
@@ -154,10 +208,9 @@ impl Participant<'_> {
             Ok((StepAnswer::Conflict, _)) => return Err(Obstacle::Conflict),
             _ => return Err(Obstacle::Refusal),
         };
-        *reply_bytes += reply.len();
-        if *reply_bytes > REPLY_BYTES_MAX
-            || !call.is_certain && *reply_bytes > reply_bytes_max as usize
-        {
+        reply_bytes.total += reply.len();
+        reply_bytes.guessed += if call.is_certain { 0 } else { reply.len() };
+        if reply_bytes.total > REPLY_BYTES_MAX || reply_bytes.guessed > reply_bytes_max as usize {
             return Err(Obstacle::Refusal);
         }
         if let Some(it) = time.and_then(|_| TimeReport::take_from(&mut reply)) {
@@ -170,19 +223,48 @@ impl Participant<'_> {
     }
 
     fn savepoint(&mut self, id: AttemptId, call: &Call<'_>) -> Savepoint {
-        let Commands { kind, body, .. } = Commands::of_call(call);
+        let (Commands { kind, body, .. }, use_counts) =
+            (Commands::of_call(call), self.use_counts(call));
         let call = (call.options.database, Kind::of(kind, body), body.to_vec());
-        let lookups = self.env.context.counters.key_hits_and_misses;
-        let Some(holder) = self.locks().holder(id) else {
-            return Savepoint { call, record_bytes: 0, event_count: 0, pop_count: 0, lookups };
-        };
-        holder.writes.has_savepoints = true;
-        Savepoint {
-            call,
-            record_bytes: holder.writes.records.len(),
-            event_count: holder.events.as_ref().map_or(0, Vec::len),
-            pop_count: holder.woken_clients.pop_count(),
-            lookups: holder.lookups.current,
+        let mut state =
+            State { lookups: self.env.context.counters.key_hits_and_misses, ..State::default() };
+        if let Some(holder) = self.locks().holder(id) {
+            holder.writes.has_savepoints = true;
+            state = State {
+                record_bytes: holder.writes.records.len(),
+                write_count: holder.writes.step_count,
+                event_count: holder.events.as_ref().map_or(0, Vec::len),
+                pop_count: holder.woken_clients.pop_count(),
+                lookups: holder.lookups.current,
+                kept_time: holder.guessed_time.kept,
+            };
+        }
+        Savepoint { call, state, use_counts }
+    }
+
+    /// The use counts of a call's keys, if it may be needless and the eviction policy has any.
+    fn use_counts(&mut self, call: &Call<'_>) -> Vec<(Vec<u8>, u8)> {
+        if call.is_certain || !self.env.context.memory.policy.counts_uses() {
+            return Vec::new();
+        }
+        let Footprint::Keys(keys) = Commands::of_call(call).footprint() else { return Vec::new() };
+        let hasher = self.env.context.hasher;
+        self.local_slot().table.modify_without_totals(call.options.database, |table| {
+            let count_of =
+                |key: &[u8]| Some((key.to_vec(), table.use_count(hasher.hash(key), key)?));
+            keys.into_iter().filter_map(count_of).collect()
+        })
+    }
+
+    /// Takes back the uses of keys by calls that have turned out to be needless.
+    pub(super) fn undo_uses(&mut self, savepoints: &[Savepoint]) {
+        let hasher = self.env.context.hasher;
+        for Savepoint { call: (database, ..), use_counts, .. } in savepoints.iter().rev() {
+            for (key, count) in use_counts {
+                self.local_slot().table.modify_without_totals(*database, |table| {
+                    table.set_use_count(hasher.hash(key), key, *count);
+                });
+            }
         }
     }
 
@@ -190,19 +272,23 @@ impl Participant<'_> {
     fn undo_call(&mut self, id: AttemptId) -> bool {
         let Some(holder) = self.locks().holder(id) else { return false };
         let Some(savepoint) = holder.savepoints.pop() else { return false };
-        holder.events.get_or_insert_default().truncate(savepoint.event_count);
-        holder.woken_clients.undo_pops_after(savepoint.pop_count);
-        holder.lookups.current = savepoint.lookups;
-        let bytes = holder.writes.truncate(savepoint.record_bytes);
+        let state = &savepoint.state;
+        holder.events.get_or_insert_default().truncate(state.event_count);
+        holder.woken_clients.undo_pops_after(state.pop_count);
+        holder.lookups.current = state.lookups;
+        (holder.guessed_time.kept, holder.writes.step_count) = (state.kept_time, state.write_count);
+        let bytes = holder.writes.truncate(state.record_bytes);
         self.participants.record_bytes = self.participants.record_bytes.saturating_sub(bytes);
+        self.undo_uses(&[savepoint]);
         true
     }
 
     /// Makes an attempt's calls so far final.
     pub(super) fn release_savepoints(&mut self, id: AttemptId) {
         let Some(holder) = self.locks().holder(id) else { return };
-        holder.writes.has_savepoints = false;
+        let bytes = holder.writes.release_savepoints();
         let savepoints = std::mem::take(&mut holder.savepoints);
+        self.participants.record_bytes = self.participants.record_bytes.saturating_sub(bytes);
         sample_calls(&mut self.env.context, savepoints);
     }
 }
