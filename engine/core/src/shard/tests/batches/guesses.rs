@@ -15,6 +15,13 @@ fn advance_time(cluster: &mut Cluster) {
     wait_millis(cluster, 100);
 }
 
+thread_local!(static CLOCK_READINGS: Cell<u64> = const { Cell::new(0) });
+
+/// A CPU clock that advances by so many milliseconds at each reading.
+fn slow_clock<const MILLIS: u64>() -> Duration {
+    Duration::from_millis(MILLIS * CLOCK_READINGS.replace(CLOCK_READINGS.get() + 1))
+}
+
 #[test]
 fn a_script_reads_the_time_after_the_write_that_it_has_seen() {
     let mut cluster = cluster();
@@ -38,25 +45,54 @@ fn a_script_does_not_wait_for_a_leader_that_only_a_guess_needs() {
 }
 
 #[test]
-fn a_loop_that_fails_for_an_absent_key_takes_two_rounds() {
+fn a_loop_that_fails_for_an_absent_key_takes_three_rounds_and_then_one() {
     let mut cluster = cluster();
     let pairs: Vec<_> = (1..=50).map(|it| format!("{{k}}{it} {it}")).collect();
     run(&mut cluster, A, &format!("MSET {}", pairs.join(" ")));
     let line = "EVAL local\tn=0\tfor\ti=1,50\tdo\tn=n+redis.call('GET','{k}'..i)end\t\
         return(n) 2 k a";
-    assert_eq!(run(&mut cluster, B, line), ":1275");
-    assert_eq!(gauges(&mut cluster, B).rounds.get(), 2);
+    for rounds in [3, 4] {
+        assert_eq!(run(&mut cluster, B, line), ":1275");
+        assert_eq!(gauges(&mut cluster, B).rounds.get(), rounds);
+    }
 }
 
 #[test]
 fn slow_calls_are_divided_among_several_steps() {
-    thread_local!(static SECONDS: Cell<u64> = const { Cell::new(0) });
     let mut cluster = cluster();
-    cluster.shard(A).slots.scripts.timer.time_limit.clock =
-        Some(|| Duration::from_secs(SECONDS.replace(SECONDS.get() + 1)));
+    cluster.shard(A).slots.scripts.timer.time_limit.clock = Some(slow_clock::<1>);
     let lines = "EVAL for\ti=1,100\tdo\tredis.call('INCR','k')end 2 k a; GET k";
     assert_eq!(run(&mut cluster, B, lines), "$-1 $3 100");
     assert!((4..=10).contains(&gauges(&mut cluster, B).rounds.get()));
+}
+
+#[test]
+fn a_slot_runs_few_slow_calls_after_a_wrong_guess() {
+    let mut cluster = cluster();
+    cluster.shard(A).slots.scripts.timer.time_limit.clock = Some(slow_clock::<3>);
+    // The large value gives the script a budget for many calls.
+    run(&mut cluster, B, &format!("SET a {}; SET k 1", "x".repeat(30_000)));
+    let line = "EVAL if(redis.call('GET','a'))then\twhile(redis.call('EXISTS','k')==0)do\tend\tend \
+        2 k a";
+    assert_eq!(run(&mut cluster, B, line), "$-1");
+    assert!((2..=8).contains(&CLOCK_READINGS.get()), "{}", CLOCK_READINGS.get());
+}
+
+#[test]
+fn a_slow_script_is_repeated_only_once() {
+    let mut cluster = cluster();
+    cluster.shard(B).slots.scripts.timer.time_limit.clock = Some(slow_clock::<15>);
+    let line = "EVAL local\tn=1\tfor\ti=1,4\tdo\tn=redis.call('INCRBY','k',n)end\treturn(n) 2 k a";
+    run(&mut cluster, B, "SET k 5");
+    assert_eq!(run(&mut cluster, B, line), ":48");
+    assert_eq!(gauges(&mut cluster, B).passes.get(), 2);
+}
+
+#[test]
+fn a_script_can_reuse_a_temporary_key_beyond_the_limit_on_its_writes() {
+    let line = "EVAL for\ti=1,170\tdo\tredis.call('SET','k',string.rep(i%10,400000))\
+        redis.call('DEL','k')redis.call('INCR','a')end 2 k a; GET a";
+    assert_eq!(run(&mut cluster(), B, line), "$-1 $3 170");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! One attempt of a transaction: the slots that it has locked, and its two-phase commit.
 
+mod budget;
 mod commit;
 pub(crate) mod guesses;
 mod members;

@@ -49,7 +49,7 @@ use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::protocol::{error_reply, write_reply};
 use crate::shard::runtime::task::{Event, OnDisconnect, Progress, Task};
-use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::task_runner::{with_clients, with_shard};
 use crate::shard::runtime::{task, wait};
 use crate::shard::slots::subscriber_lookups::NOT_COUNTED_ERROR;
 use crate::simulation::{Path, Threshold};
@@ -96,9 +96,10 @@ impl Call<'_> {
                 Err(text) => return Ok(error_reply(&text)),
             };
         let keys = ScriptKeys::new(coordinator.hasher, coordinator.scripts.user_name(), args);
-        self.attempt.pass.set_script(Some(keys), args.len());
+        let credit = with_clients(|clients, _, _| clients.guesses.credit_of(&keys));
+        self.attempt.pass.begin_script(keys, credit);
         let outcome = self.continue_script(&mut script, executed).await;
-        self.attempt.pass.set_script(None, 0);
+        self.attempt.pass.end_script();
         script.recycle();
         self.attempt.ignores_memory = false;
         outcome
@@ -148,12 +149,12 @@ impl Call<'_> {
             }
             let attempt = &mut *self.attempt;
             call_count += 1;
-            if call_count > CALLS_BEFORE_DEFERRING.get()
-                && attempt.pass.mode() != Mode::Guesses
+            let is_deferrable = call_count > CALLS_BEFORE_DEFERRING.get()
                 && ignores_memory
                 && deferred::cannot_fail(command, &args)
-                && script.ignores_replies_of(command, &self.args)
-            {
+                && script.ignores_replies_of(command, &self.args);
+            attempt.pass.set_deferrable(is_deferrable);
+            if is_deferrable && attempt.pass.mode() != Mode::Guesses {
                 if deferred.add(coordinator.locator.slot(database, args.get(1)), database, &args) {
                     deferred.send(attempt).await?;
                 }
@@ -177,13 +178,15 @@ impl Call<'_> {
     async fn sweep_once(&mut self, sweep: piccolo_command::Sweep, number: usize) -> Outcome {
         let mut command = encode_command(&self.args.iter().collect::<Vec<_>>());
         command.extend([self.database.number(), self.format.resp3.into()]);
-        let reply = if let Some(reply) = self.attempt.pass.recall_listing(&command) {
+        let recalled = self.attempt.pass.recall_listing(&command);
+        let is_new = recalled.is_none();
+        let reply = if let Some(reply) = recalled {
             reply
         } else {
             self.attempt.make_exact().await?;
             self.sweep(sweep, number).await?
         };
-        self.attempt.pass.add_listing(command, &reply);
+        self.attempt.pass.add_listing(command, &reply, is_new);
         Ok(reply)
     }
 

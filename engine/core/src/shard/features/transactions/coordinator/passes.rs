@@ -1,6 +1,8 @@
 //! Runs the members of an attempt on guessed replies, sends all their calls in one round, and
 //! repeats that until each has had only true replies. `docs/internals/passes.md` has the rules.
 
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use piccolo_schema::features::RELEASE_0_6;
@@ -90,6 +92,7 @@ impl<'a> Passes<'a> {
                     break;
                 }
                 attempt.pass.stop_guessing();
+                attempt.pass.member().budget.forfeit();
                 attempt.pass.end = 1;
             }
             let mut last = first;
@@ -142,6 +145,7 @@ impl<'a> Passes<'a> {
         if run.is_consistent
             && run.mode == Mode::Guesses
             && run.repetition.is_after(time)
+            && !run.is_exhausted()
             && !self.is_interrupted(member)
         {
             run.repetition.latest_time = run.repetition.latest_time.max(time);
@@ -195,6 +199,28 @@ impl<'a> Passes<'a> {
         if attempt.pass.mode() == Mode::Steps {
             attempt.switch_to_steps().await?;
         }
-        coordinator.run_program(attempt, program, on_copies::Plan::of(&program.commands)).await
+        let (copies, guesses) =
+            (on_copies::Plan::of(&program.commands), attempt.pass.mode() == Mode::Guesses);
+        let clock = with_shard(|it| it.slots.scripts.timer.time_limit.clock)
+            .filter(|_| guesses && program.script().is_some());
+        let (result, cpu_time) =
+            with_cpu_time(clock, pin!(coordinator.run_program(attempt, program, copies))).await;
+        let run = attempt.pass.member();
+        run.cpu_time = cpu_time.max(run.repetition.duration);
+        result
     }
+}
+
+/// Also returns how long `future` has computed, without the tasks that have run in between.
+async fn with_cpu_time<T>(
+    clock: Option<fn() -> Duration>,
+    mut future: Pin<&mut impl Future<Output = T>>,
+) -> (T, Duration) {
+    let (read, mut time) = (|| clock.map_or(Duration::ZERO, |read| read()), Duration::ZERO);
+    poll_fn(|context| {
+        let (started_at, poll) = (read(), future.as_mut().poll(context));
+        time += read().saturating_sub(started_at);
+        poll.map(|it| (it, time))
+    })
+    .await
 }

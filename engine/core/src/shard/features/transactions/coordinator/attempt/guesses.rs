@@ -9,6 +9,7 @@ use piccolo_command::{Merge, Place};
 use piccolo_resp::{Args, Reply};
 use piccolo_store::KeyHasher;
 
+use super::budget::{Cost, first_credit};
 use super::slot_calls::{Call, SharedReply};
 use crate::shard::context::Context;
 use crate::shard::protocol::slot_request::is_error;
@@ -24,11 +25,14 @@ const DISTINCT_KEYS_MAX: usize = 32;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct CallSite(u64);
 
+/// The hashes of a script and of its user.
+pub(super) type ScriptId = [u64; 2];
+
 /// The hashes of a running script with its user, and of its declared keys.
 #[derive(Debug)]
 pub(crate) struct ScriptKeys {
     hasher: KeyHasher,
-    script: [u64; 2],
+    pub(super) script: ScriptId,
     keys: Vec<u64>,
 }
 
@@ -57,6 +61,8 @@ impl ScriptKeys {
 #[derive(Debug, Default)]
 pub(crate) struct Guesses {
     replies: BTreeMap<CallSite, SharedReply>,
+    /// What the last call of each script has left of its budget.
+    credits: BTreeMap<ScriptId, Cost>,
     count: usize,
 }
 
@@ -86,6 +92,17 @@ impl Guesses {
         if reply.len() <= REPLY_BYTES_MAX && !is_error(&reply) {
             self.replies.insert(site, reply);
         }
+    }
+
+    pub(crate) fn credit_of(&self, keys: &ScriptKeys) -> Cost {
+        self.credits.get(&keys.script).copied().unwrap_or_else(|| first_credit(keys.keys.len()))
+    }
+
+    pub(super) fn save_credit(&mut self, script: ScriptId, credit: Cost) {
+        if self.credits.len() == SITES_MAX {
+            self.credits.clear();
+        }
+        self.credits.insert(script, credit);
     }
 }
 

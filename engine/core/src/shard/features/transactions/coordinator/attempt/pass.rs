@@ -6,22 +6,20 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use piccolo_command::script::repetition::{Certainty, Repetition};
 use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 
-use super::guesses::{CallSite, ScriptKeys};
+use super::budget::{self, Budget, Cost, NeededCall, Route};
+use super::guesses::{CallSite, ScriptId, ScriptKeys};
 use super::slot_calls::{Call, SharedReply, SlotCalls, UnsentCall};
 
 /// The most bytes of the calls and replies that a pass remembers.
 const BYTES_MAX: usize = 32 << 20;
 /// What a call counts in addition to its bytes.
 const CALL_OVERHEAD_BYTES: usize = 128;
-/// A wrong guess can make a script call forever. So after a guess, a run gets this many new calls,
-/// and some more for each argument and each line of an earlier reply, over which it may loop.
-const GUESSES_MIN: usize = 256;
-const GUESSES_PER_LINE: usize = 4;
 /// A guess looks so many calls back for the previous turn of a loop.
 const LOOP_CALLS_MAX: usize = 16;
 
@@ -46,6 +44,9 @@ struct MadeCall {
     /// What the run was told; after a round, what the slot has replied.
     reply: Option<SharedReply>,
     site: Option<CallSite>,
+    route: Route,
+    /// What the budget has paid for its reply, until the round has shown the true length.
+    prepaid_reply_bytes: Option<usize>,
 }
 
 /// A command such as KEYS, which is sent only in an exact pass.
@@ -66,7 +67,14 @@ pub(crate) struct MemberRun {
     pub(crate) is_consistent: bool,
     /// Its calls depend on no reply.
     pub(crate) is_simple: bool,
+    pub(crate) budget: Budget,
+    /// The CPU time of the run, which the budget pays if the run is repeated.
+    pub(crate) cpu_time: Duration,
+    /// Its first script. Without one, it cannot loop, and its budget limits nothing.
+    pub(super) script: Option<ScriptId>,
     calls: Vec<MadeCall>,
+    /// So many calls have added to its budget.
+    needed_count: usize,
     listings: Vec<Listing>,
 }
 
@@ -78,8 +86,13 @@ struct Running {
     listings: VecDeque<Listing>,
     /// From then on, the replies to that rest.
     replies: BTreeMap<Arc<Call>, VecDeque<SharedReply>>,
-    guesses_left: usize,
     script: Option<ScriptKeys>,
+    /// A run call by call would not wait for the script's current call.
+    is_deferrable: bool,
+    /// How long its scripts had computed at its last exact call.
+    exact_time: Duration,
+    /// The estimated CPU time of its calls since then.
+    guessed_call_time: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -129,13 +142,19 @@ impl Pass {
     /// Starts the next pass after the confirmed members, and gives the others their true replies.
     pub(crate) fn rewind(&mut self) {
         for member in &mut self.members {
+            let (mut prepaid_bytes, mut reply_bytes) = (0, 0);
             for made in &mut member.calls {
                 let executed =
                     self.slots.get(&made.slot).and_then(|it| it.executed.get(made.position));
                 let reply = executed.filter(|it| it.call == made.call).map(|it| it.reply.clone());
                 member.is_consistent &= reply.is_some() && reply == made.reply;
                 made.reply = reply;
+                if let Some(bytes) = made.prepaid_reply_bytes.take() {
+                    prepaid_bytes += bytes;
+                    reply_bytes += made.reply_bytes();
+                }
             }
+            member.budget.end_round(prepaid_bytes, reply_bytes);
         }
         self.slots.values_mut().for_each(SlotCalls::rewind);
         (self.is_exact, self.bytes) = (true, self.confirmed_bytes);
@@ -143,33 +162,69 @@ impl Pass {
 
     pub(crate) fn begin_run(&mut self, member: usize) {
         self.current = member;
-        let MemberRun { calls, listings, is_consistent, .. } = self.member();
+        let MemberRun { calls, listings, is_consistent, budget, cpu_time, .. } = self.member();
         *is_consistent = true;
+        budget.spend_time(std::mem::take(cpu_time));
         self.running = Running {
             calls: std::mem::take(calls).into(),
             listings: std::mem::take(listings).into(),
-            guesses_left: GUESSES_MIN,
             ..Running::default()
         };
     }
 
-    /// Says which script makes the next calls, if any.
-    pub(crate) fn set_script(&mut self, script: Option<ScriptKeys>, argument_count: usize) {
-        self.running.script = script;
-        self.running.guesses_left += GUESSES_PER_LINE * argument_count;
+    /// Says which script makes the next calls, and what its last call has left of its budget.
+    pub(crate) fn begin_script(&mut self, keys: ScriptKeys, credit: Cost) {
+        if let Some(member) = self.members.get_mut(self.current)
+            && *member.script.get_or_insert(keys.script) == keys.script
+        {
+            member.budget.raise_credit(credit);
+        }
+        self.running.script = Some(keys);
+    }
+
+    pub(crate) fn end_script(&mut self) {
+        (self.running.script, self.running.is_deferrable) = (None, false);
+    }
+
+    /// Says whether a run call by call would defer the script's next call.
+    pub(crate) fn set_deferrable(&mut self, is_deferrable: bool) {
+        self.running.is_deferrable = is_deferrable;
+    }
+
+    /// Whether the running member must wait for its new calls, which then add to its budget.
+    pub(super) fn must_wait(&mut self) -> bool {
+        let is_exhausted = self.is_exact && self.member().is_exhausted();
+        // Such a call would not earn its own step.
+        if is_exhausted && self.running.is_deferrable {
+            self.stop_guessing();
+        }
+        is_exhausted || self.mode() == Mode::Waits
+    }
+
+    /// By how much the replies of the next round may exceed their expected bytes.
+    pub(super) fn spare_reply_bytes(&self) -> usize {
+        let members = self.members[..=self.current].iter();
+        let guessing = members.filter(|it| !it.calls.is_empty() && !it.is_simple);
+        let spare =
+            |it: &MemberRun| it.script.map_or(usize::MAX, |_| it.budget.spare_reply_bytes());
+        guessing.map(spare).fold(0, usize::saturating_add)
     }
 
     /// Adds the calls of a member's last run to the pass, without running it.
     pub(crate) fn repeat_run(&mut self, member: usize) {
         self.current = member;
-        let MemberRun { calls, is_simple, .. } = &mut self.members[member];
-        for made in calls {
-            let (slot, is_certain) =
-                (self.slots.entry(made.slot).or_default(), self.is_exact || *is_simple);
-            made.position = slot.add(UnsentCall { call: made.call.clone(), member, is_certain });
+        let run = &mut self.members[member];
+        for number in 0..run.calls.len() {
+            let (made, is_certain) = (&mut run.calls[number], self.is_exact || run.is_simple);
+            let (slot, reply_bytes) =
+                (self.slots.entry(made.slot).or_default(), made.reply_bytes());
+            made.add_to(slot, (member, is_certain), reply_bytes, &mut run.budget);
             self.is_exact &=
                 slot.reply(made.position).is_some_and(|it| Some(it) == made.reply.as_ref());
             self.bytes += made.bytes();
+            if self.is_exact {
+                run.on_needed_call(number, member, slot);
+            }
         }
     }
 
@@ -182,48 +237,59 @@ impl Pass {
         self.members[self.current].calls.len()
     }
 
-    /// Adds a call of the running member.
-    pub(super) fn add(&mut self, slot: Slot, mut call: Call) {
+    /// Adds a call of the running member. Returns false if it follows a guess, and the budget does
+    /// not cover it.
+    pub(super) fn add(&mut self, slot: Slot, mut call: Call, is_in_own_shard: bool) -> bool {
         let (member, calls) = (self.current, self.slots.entry(slot).or_default());
+        let (run, running) = (&mut self.members[member], &mut self.running);
         call.options.begins_member = calls.last_member != Some(member);
-        let mut made = self.running.recall(slot, call);
-        let is_certain = self.is_exact || self.members[member].is_simple;
-        made.position = calls.add(UnsentCall { call: made.call.clone(), member, is_certain });
-        self.member().calls.push(made);
+        let mut made = running.recall(slot, call, is_in_own_shard);
+        let reply = made.reply.as_ref().or_else(|| similar_reply(&run.calls, &made.call));
+        let reply_bytes = reply.map_or(0, |it| it.len());
+        if self.is_exact {
+            running.exact_time = run.repetition.duration;
+        } else if running.script.is_some() {
+            running.guessed_call_time += budget::call_time(made.call.body.len() + reply_bytes);
+            let time = run.repetition.duration + running.guessed_call_time;
+            if run.budget.guessing_time_max().is_none_or(|max| time > running.exact_time + max)
+                || made.round_bytes(calls, reply_bytes).is_some_and(|it| !run.budget.can_send(it))
+            {
+                return false;
+            }
+        }
+        made.add_to(calls, (member, self.is_exact || run.is_simple), reply_bytes, &mut run.budget);
+        run.calls.push(made);
+        true
     }
 
     /// The reply to the running member's call with this number: the true one, or else that of the
-    /// last round, or else a guess. `None` if the run has had too many guesses.
+    /// last round, or else a guess.
     pub(super) fn reply(
         &mut self,
         number: usize,
         guess: impl FnOnce(Option<CallSite>, &Call, Option<SharedReply>) -> SharedReply,
-    ) -> Option<Vec<u8>> {
-        let MemberRun { calls, repetition, .. } = &mut self.members[self.current];
-        let (earlier, later) = calls.split_at_mut(number);
-        let (made, running) = (&mut later[0], &mut self.running);
-        let exact = self.slots[&made.slot].reply(made.position);
+    ) -> Vec<u8> {
+        let run = &mut self.members[self.current];
+        let (earlier, later) = run.calls.split_at_mut(number);
+        let made = &mut later[0];
+        let slot = self.slots.entry(made.slot).or_default();
+        let exact = slot.reply(made.position);
         self.is_exact &= exact.is_some();
         if made.reply.is_none() {
-            repetition.on_new_call(exact.is_some());
+            run.repetition.on_new_call(exact.is_some());
         }
-        let is_free = self.is_exact || made.reply.is_some() || made.call.options.is_unit;
-        running.guesses_left = running.guesses_left.checked_sub((!is_free).into())?;
         let reply = if let Some(reply) = exact.or(made.reply.as_ref()) {
-            // A new call after a guess allows nothing, or a loop could allow itself.
-            if is_free {
-                running.allow_loop_over(reply);
-            }
             reply.clone()
         } else {
-            made.site = running.script.as_ref().and_then(|it| it.site_of(&made.call));
-            let (form, mut recent) = (made.call.form(), earlier.iter().rev().take(LOOP_CALLS_MAX));
-            let similar = recent.find(|it| it.call.body.starts_with(form));
-            guess(made.site, &made.call, similar.and_then(|it| it.reply.clone()))
+            made.site = self.running.script.as_ref().and_then(|it| it.site_of(&made.call));
+            guess(made.site, &made.call, similar_reply(earlier, &made.call).cloned())
         };
         let reply = made.reply.insert(reply).to_vec();
         self.bytes += made.bytes();
-        Some(reply)
+        if self.is_exact {
+            run.on_needed_call(number, self.current, slot);
+        }
+        reply
     }
 
     /// The reply that a listing has got in the last run, after the same calls and replies.
@@ -233,10 +299,15 @@ impl Pass {
         (is_same && self.is_exact && self.mode() != Mode::Steps).then_some(listing.reply)
     }
 
-    pub(crate) fn add_listing(&mut self, command: Vec<u8>, reply: &[u8]) {
+    /// A listing that `is_new` was not recalled.
+    pub(crate) fn add_listing(&mut self, command: Vec<u8>, reply: &[u8], is_new: bool) {
         if self.mode() == Mode::Guesses && self.has_room(1, command.len() + reply.len()) {
             self.bytes += CALL_OVERHEAD_BYTES + command.len() + reply.len();
-            self.running.allow_loop_over(reply);
+            if is_new {
+                let (route, bytes) = (Route::OwnStep, reply.len());
+                let call = NeededCall { route, bytes, locks_slot: false, is_first_write: false };
+                self.member().budget.earn(&call);
+            }
             let listing = Listing { position: self.call_count(), command, reply: reply.to_vec() };
             self.member().listings.push(listing);
         }
@@ -276,15 +347,66 @@ impl Pass {
     }
 }
 
+impl MemberRun {
+    /// Whether its budget allows no further guess.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.script.is_some() && self.budget.is_exhausted()
+    }
+
+    /// Adds to the budget for a call of an exact pass, unless an earlier pass has done so.
+    fn on_needed_call(&mut self, number: usize, member: usize, slot: &mut SlotCalls) {
+        if number < self.needed_count {
+            return;
+        }
+        self.needed_count = number + 1;
+        let made = &self.calls[number];
+        self.budget.earn(&NeededCall {
+            route: made.route,
+            bytes: made.call.body.len() + made.reply_bytes(),
+            locks_slot: made.call.options.begins_member,
+            is_first_write: slot.executed[made.position].has_written
+                && slot.last_writer.replace(member) != Some(member),
+        });
+    }
+}
+
 impl MadeCall {
     fn bytes(&self) -> usize {
-        CALL_OVERHEAD_BYTES + self.call.body.len() + self.reply.as_ref().map_or(0, |it| it.len())
+        CALL_OVERHEAD_BYTES + self.call.body.len() + self.reply_bytes()
+    }
+
+    fn reply_bytes(&self) -> usize {
+        self.reply.as_ref().map_or(0, |it| it.len())
+    }
+
+    /// The bytes that it would add to the next round. `None` if it need not be sent.
+    fn round_bytes(&self, slot: &SlotCalls, reply_bytes: usize) -> Option<usize> {
+        (self.route != Route::OwnShard && !slot.has_executed_next(&self.call)).then(|| {
+            let (bytes, begins_step) = (self.call.body.len() + reply_bytes, slot.unsent.is_empty());
+            budget::round_bytes(bytes, begins_step, begins_step && slot.executed.is_empty())
+        })
+    }
+
+    /// Adds it to the calls of its slot, and pays for it.
+    fn add_to(
+        &mut self,
+        slot: &mut SlotCalls,
+        (member, is_certain): (usize, bool),
+        expected_reply_bytes: usize,
+        budget: &mut Budget,
+    ) {
+        if let Some(bytes) = self.round_bytes(slot, expected_reply_bytes) {
+            budget.spend_bytes(bytes);
+            self.prepaid_reply_bytes = Some(expected_reply_bytes);
+        }
+        let call = self.call.clone();
+        self.position = slot.add(UnsentCall { call, member, is_certain, expected_reply_bytes });
     }
 }
 
 impl Running {
     /// A call, with the reply that the member's equal call has got in the last round.
-    fn recall(&mut self, slot: Slot, call: Call) -> MadeCall {
+    fn recall(&mut self, slot: Slot, call: Call, is_in_own_shard: bool) -> MadeCall {
         if let Some(same) = self.calls.pop_front_if(|it| it.slot == slot && *it.call == call) {
             return same;
         }
@@ -294,10 +416,18 @@ impl Running {
         }
         let reply = self.replies.get_mut(&call).and_then(VecDeque::pop_front);
         let site = reply.as_ref().and_then(|_| self.script.as_ref()?.site_of(&call));
-        MadeCall { slot, position: 0, call: call.into(), reply, site }
+        let route = match (is_in_own_shard, self.is_deferrable) {
+            (true, _) => Route::OwnShard,
+            (false, true) => Route::Deferred,
+            (false, false) => Route::OwnStep,
+        };
+        let call = call.into();
+        MadeCall { slot, position: 0, call, reply, site, route, prepaid_reply_bytes: None }
     }
+}
 
-    fn allow_loop_over(&mut self, reply: &[u8]) {
-        self.guesses_left += GUESSES_PER_LINE * reply.split(|byte| *byte == b'\n').skip(1).count();
-    }
+/// The reply to the same command in the previous turn of a loop.
+fn similar_reply<'a>(earlier: &'a [MadeCall], call: &Call) -> Option<&'a SharedReply> {
+    let (form, mut recent) = (call.form(), earlier.iter().rev().take(LOOP_CALLS_MAX));
+    recent.find(|it| it.call.body.starts_with(form))?.reply.as_ref()
 }

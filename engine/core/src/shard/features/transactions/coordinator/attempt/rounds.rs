@@ -8,7 +8,7 @@ use piccolo_schema::link::RequestKind;
 use piccolo_schema::shard_message::batch_step::{CallOptions, Obstacle, Replace, Replaced};
 use piccolo_schema::time::UnixMillis;
 
-use super::pass::Mode;
+use super::pass::{MemberRun, Mode};
 use super::slot_calls::{Call, SlotCalls};
 use super::{Attempt, AttemptError, Renewal};
 use crate::shard::protocol::SlotRequest;
@@ -55,8 +55,12 @@ impl Attempt {
         };
         for SlotRequest { slot, database, kind, body, .. } in requests {
             let options = CallOptions { database, is_unit: kind == RequestKind::Unit, ..shared };
-            self.pass.add(slot, Call { body: body.into_owned(), options });
-            if !self.execute_in_own_shard(slot) && self.pass.is_exact {
+            let is_here = is_in_own_shard(slot);
+            if !self.pass.add(slot, Call { body: body.into_owned(), options }, is_here) {
+                Path::ExhaustedBudget.count();
+                return Err(AttemptError::Interrupted);
+            }
+            if !self.execute_in_own_shard(slot, is_here) && self.pass.is_exact {
                 unanswered.push(slot);
             }
         }
@@ -65,8 +69,9 @@ impl Attempt {
             self.renewal =
                 Renewal::start(self.id, slot_count, ReplyFormat { resp3, is_for_script });
         }
-        let has_failed = |slot| self.pass.slots[slot].has_failed;
-        if self.pass.mode() == Mode::Waits || unanswered.iter().any(has_failed) {
+        // Only an exact call can tell whether a conflict matters.
+        let has_conflict = |slot| self.pass.slots[slot].obstacle == Some(Obstacle::Conflict);
+        if unanswered.iter().any(has_conflict) || !unanswered.is_empty() && self.pass.must_wait() {
             unanswered.sort_unstable();
             unanswered.dedup();
             while !unanswered.is_empty() {
@@ -80,19 +85,18 @@ impl Attempt {
         let guess = |site, call: &Call, similar| {
             with_clients(|clients, _, env| clients.guesses.guess(&env.context, site, call, similar))
         };
-        let replies = (first..self.pass.call_count()).map(|it| self.pass.reply(it, guess));
-        replies.collect::<Option<_>>().ok_or(AttemptError::Interrupted)
+        Ok((first..self.pass.call_count()).map(|it| self.pass.reply(it, guess)).collect())
     }
 
     /// Executes a slot's unsent calls if that needs no request. Returns whether none is left.
-    fn execute_in_own_shard(&mut self, slot: Slot) -> bool {
+    fn execute_in_own_shard(&mut self, slot: Slot, is_here: bool) -> bool {
         let calls = &self.pass.slots[&slot];
         if calls.unsent.is_empty() || calls.needs_round {
             return calls.unsent.is_empty();
         }
         let answer = with_shard(|it| {
-            let is_here = it.slots.destination(&it.env.context, slot, 0) == Destination::Here;
-            is_here.then(|| it.slots.replace_at_once(it.env, slot, &self.step_for(slot)))?
+            let step = || self.step_for(slot, usize::MAX);
+            is_here.then(|| it.slots.replace_at_once(it.env, slot, &step()))?
         });
         let calls = match answer {
             Some(answer) => self.on_replaced(slot, answer, task::now().wall),
@@ -144,6 +148,9 @@ impl Attempt {
                     clients.guesses.learn(site, reply);
                 }
             });
+            if let MemberRun { script: Some(script), budget, .. } = self.pass.member() {
+                clients.guesses.save_credit(*script, budget.remaining_credit());
+            }
         });
     }
 
@@ -192,9 +199,19 @@ impl Attempt {
         self.begin_round().await?;
         super::count_round();
         let (mut conflicts, mut failure) = (Vec::new(), None);
+        // A slot that has refused a call may have the only long reply, so it gets a larger share.
+        let has_refused = |calls: &SlotCalls| calls.obstacle == Some(Obstacle::Refusal);
+        let refusal_count = slots.iter().filter(|it| has_refused(&self.pass.slots[it])).count();
+        let shares =
+            [slots.len(), refusal_count].map(|it| self.pass.spare_reply_bytes() / it.max(1));
         for slots in slots.chunks(call::REQUESTS_IN_FLIGHT_MAX) {
-            let request =
-                |slot: &Slot| Step::Replace(self.step_for(*slot)).to(*slot, Database::FIRST);
+            let request = |slot: &Slot| {
+                let calls = &self.pass.slots[slot];
+                let share = shares[usize::from(has_refused(calls))];
+                let step =
+                    self.step_for(*slot, calls.expected_reply_bytes_max().saturating_add(share));
+                Step::Replace(step).to(*slot, Database::FIRST)
+            };
             let (requests, sent_at) = (slots.iter().map(request).collect(), task::now());
             let answers = match self.pass.mode() {
                 Mode::Guesses => self.send_guessed(requests).await,
@@ -229,15 +246,16 @@ impl Attempt {
         answers
     }
 
-    fn step_for(&self, slot: Slot) -> Replace<'_> {
+    fn step_for(&self, slot: Slot, reply_bytes_max: usize) -> Replace<'_> {
         let calls = &self.pass.slots[&slot];
+        let share = ROUND_REPLY_BYTES_MAX.get() / self.pass.slots.len();
         Replace {
             attempt: self.id.0,
             number: self.participants.get(&slot).map_or(0, |it| it.step_count),
             undone_count: calls.stale_count() as u32,
             time: self.time.as_ref().map(|it| it.time),
             calls: calls.calls_to_send(),
-            reply_bytes_max: (ROUND_REPLY_BYTES_MAX.get() / self.pass.slots.len()) as u32,
+            reply_bytes_max: reply_bytes_max.min(share) as u32,
         }
     }
 
@@ -259,7 +277,7 @@ impl Attempt {
             }));
         };
         let (obstacle, calls) = (replaced.obstacle, self.on_replaced(slot, replaced, sent_at));
-        calls.has_failed = matches!(obstacle, Some(Obstacle::Conflict | Obstacle::Refusal));
+        calls.obstacle = obstacle;
         let Some((member, is_certain)) = calls.unsent.first().map(|it| (it.member, it.is_certain))
         else {
             return Ok(());
@@ -286,6 +304,10 @@ impl Attempt {
         calls.on_replaced(answer);
         calls
     }
+}
+
+fn is_in_own_shard(slot: Slot) -> bool {
+    with_shard(|it| it.slots.destination(&it.env.context, slot, 0) == Destination::Here)
 }
 
 fn has_reachable_leader(slot: Slot) -> bool {

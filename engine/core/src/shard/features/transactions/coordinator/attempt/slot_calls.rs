@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use piccolo_schema::shard_message::batch_step::{self, CallOptions, Replaced};
+use piccolo_schema::shard_message::batch_step::{self, CallOptions, Obstacle, Replaced};
+
+/// A number or a short string, with the times that the slot appends to it.
+const SHORT_REPLY_BYTES: usize = 64;
 
 pub(super) type SharedReply = Arc<[u8]>;
 
@@ -33,6 +36,7 @@ pub(super) struct UnsentCall {
     pub(super) call: Arc<Call>,
     pub(super) member: usize,
     pub(super) is_certain: bool,
+    pub(super) expected_reply_bytes: usize,
 }
 
 /// The calls of the pass are the first `repeated_count` executed ones, and then the unsent ones.
@@ -49,8 +53,10 @@ pub(super) struct SlotCalls {
     pub(super) unsent: Vec<UnsentCall>,
     /// The member of the last call of the pass.
     pub(super) last_member: Option<usize>,
-    /// A call has failed. Only an exact call can tell whether that matters.
-    pub(super) has_failed: bool,
+    /// The last member whose budget has got the bytes for a commit in this slot.
+    pub(super) last_writer: Option<usize>,
+    /// What has ended its last step.
+    pub(super) obstacle: Option<Obstacle>,
     /// The slot takes no further call of this pass without a round.
     pub(super) needs_round: bool,
 }
@@ -63,14 +69,19 @@ impl SlotCalls {
         self.unsent.clear();
     }
 
+    /// Whether the slot has executed this call right after those of the pass.
+    pub(super) fn has_executed_next(&self, call: &Arc<Call>) -> bool {
+        let position = self.repeated_count;
+        self.unsent.is_empty()
+            && position < self.valid_count
+            && self.executed[position].call == *call
+    }
+
     /// Adds a call to the pass, and returns its position.
     pub(super) fn add(&mut self, new: UnsentCall) -> usize {
         let position = self.repeated_count + self.unsent.len();
         self.last_member = Some(new.member);
-        if self.unsent.is_empty()
-            && position < self.valid_count
-            && self.executed[position].call == new.call
-        {
+        if self.has_executed_next(&new.call) {
             self.repeated_count += 1;
         } else {
             self.unsent.push(new);
@@ -99,6 +110,11 @@ impl SlotCalls {
 
     pub(super) fn has_writes(&self) -> bool {
         self.write_count > 0
+    }
+
+    /// The bytes that the replies to the unsent calls may have if they are about as expected.
+    pub(super) fn expected_reply_bytes_max(&self) -> usize {
+        self.unsent.iter().map(|it| it.expected_reply_bytes * 3 / 2 + SHORT_REPLY_BYTES).sum()
     }
 
     pub(super) fn calls_to_send(&self) -> Vec<batch_step::Call<'_>> {
