@@ -674,6 +674,9 @@ stage_deployed() {
   python3 -m tests.bench.deployed round-trips --nodes 6 --clients spread --rows job job-multi
 }
 
+stage guessing full alone "300 generated scripts: CPU and bytes with guesses, at most three times"
+stage_guessing() { python3 -m tests.bench.guessing; }
+
 stage move-pause full alone "the pause of writes and the memory of a move to Valkey"
 stage_move_pause() {
   python3 -m tests.bench.move_out pause --nodes 3

@@ -81,6 +81,9 @@ BENCHMARKS = {
     "script-writes": Benchmark(
         "CPU of a SET in a script", python("bench.script_writes"), (NODE, REDIS_SERVER)
     ),
+    "guessing": Benchmark(
+        "CPU and bytes of scripts with and without guesses", python("bench.guessing"), (NODE, "ss")
+    ),
     "small-changes": Benchmark(
         "cost of APPEND and RENAME on large values", python("bench.small_changes"), (NODE,)
     ),

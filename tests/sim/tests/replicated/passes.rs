@@ -1,5 +1,6 @@
 //! Scripts across slots, which run on guessed replies until their calls stop changing.
 
+mod costs;
 mod guesses;
 mod programs;
 mod round_trips;
@@ -12,6 +13,7 @@ use piccolo_core::node::Persistence;
 use piccolo_core::simulation::NoOffers;
 use piccolo_core::stats::transactions::TransactionGauges;
 use piccolo_schema::locator::LocatorRequest;
+use piccolo_schema::release::Release;
 use piccolo_sim::client::Expected;
 use piccolo_sim::reply::Value;
 use piccolo_sim::world::{World, start_all};
@@ -54,12 +56,18 @@ impl Cluster {
 
     /// A cluster with the network and the disks of the benchmark.
     fn deployed(nodes: usize, shards: u16) -> Self {
+        Self::deployed_as(nodes, shards, None)
+    }
+
+    /// The same with only the features of a release.
+    fn deployed_as(nodes: usize, shards: u16, release: Option<Release>) -> Self {
         let mut world = World::with_replicas(1, &vec![shards; nodes], 3);
         for host in 0..nodes {
             world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);
             world.drive(host).segment_bytes = Some(64 << 20);
             world.drive(host).work_micros = 10..=40;
             world.set_fsync_time(host, FSYNC_TIME);
+            world.hosts[host].compatible_with = release;
             world.hosts[host].locator_request = Some(LocatorRequest::default());
         }
         let mut world = Self::start(world).world;

@@ -7,7 +7,7 @@ use piccolo_core::simulation::WrongGuesses;
 use piccolo_sim::reply::Value;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use super::{CLIENTS, Cluster, PAUSE, eval, mean_round_trips, numbers, replies, sum};
+use super::{CLIENTS, Cluster, PAUSE, eval, mean_round_trips, multi, numbers, replies, sum};
 
 const NODES: usize = 4;
 /// Enough that some are not at the coordinator.
@@ -290,4 +290,57 @@ fn no_pipelined_script_overtakes_one_that_must_run_alone() {
     let scripts = [1, 1, 9 << 20, 1, 1].map(|bytes| eval(source, &format!("2 a b {bytes}")));
     let ids: Vec<_> = cluster.call_pipeline(client, &scripts).iter().flat_map(numbers).collect();
     assert_eq!(ids, [1, 2, 3, 4, 5]);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn random_choices_differ_between_scripts_and_within_a_transaction() {
+    const COUNT: usize = 20;
+    let mut cluster = Cluster::deployed(NODES, 1);
+    let members: Vec<_> = (0..1000).map(|it| it.to_string()).collect();
+    let clients = cluster.connect(NODES);
+    cluster.call(clients[0], &format!("SADD pool {}", members.join(" ")));
+    cluster.call(clients[0], &format!("MSET {} 0", members.join(" 0 ")));
+    let pop = "local it = redis.call('SPOP', 'pool') or 0 redis.call('SADD', 'pool', it) return it";
+    for (body, client) in ["return redis.call('RANDOMKEY')", pop].into_iter().zip(clients) {
+        let script = eval(&format!("redis.call('GET', KEYS[1]) {body}"), "2 a b");
+        let scripts = vec![script.clone(); COUNT];
+        let one_by_one = (0..COUNT).map(|_| cluster.call(client, &script)).collect();
+        let pipelined = cluster.call_pipeline(client, &scripts);
+        let queued = cluster.call_pipeline(client, &multi(scripts)).split_off(COUNT + 1);
+        for replies in [one_by_one, pipelined, queued] {
+            let choices: BTreeSet<_> = replies.iter().flat_map(Value::words).collect();
+            assert!(choices.len() > COUNT / 2, "{body}: {replies:?}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_wrong_guess_is_no_use_of_its_key() {
+    let mut cluster = Cluster::deployed(NODES, 1);
+    let clients = cluster.connect(NODES);
+    cluster.call_all(&clients, "CONFIG SET maxmemory-policy allkeys-lfu");
+    cluster.call(clients[0], "MSET flag 1 {flag}unused 1 unused 1 used 1");
+    let source = "if not redis.call('GET', KEYS[1]) then \
+        redis.call('GET', '{flag}unused') redis.call('INCR', 'unused') end \
+        redis.call('GET', KEYS[2])";
+    let reads = ["{flag}unused", "unused", "used"].map(|key| format!("OBJECT FREQ {key}"));
+    let before = cluster.call_pipeline(clients[0], &reads);
+    // Another text has no earlier replies to guess.
+    cluster.repeat(&clients, 1, |at| vec![eval(&format!("{source} --{at}"), "2 flag used")]);
+    cluster.world.run(PAUSE);
+    let after = cluster.call_pipeline(clients[0], &reads);
+    assert_eq!((&after[..2], &after[2]), (&before[..2], &Value::Integer(3)));
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn the_memory_of_lua_includes_scripts_across_slots() {
+    let mut cluster = Cluster::deployed(NODES, 1);
+    let client = cluster.connect(1)[0];
+    cluster.call(client, &eval("redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2])", "2 a b"));
+    let lines = cluster.info("memory");
+    let [lua, all] = ["used_memory_lua:", "used_memory_vm_total:"].map(|it| sum(&lines, it));
+    assert!(lua > 0 && lua == all, "{lua} of {all}");
 }
