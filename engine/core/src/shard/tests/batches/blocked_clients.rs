@@ -130,8 +130,9 @@ fn a_client_keeps_its_turn_if_the_batch_of_its_pop_aborts_late() {
 
 #[test]
 fn the_receipt_of_a_pop_in_a_batch_is_freed_soon() {
-    let (mut cluster, _) = with_waiter("BLPOP k 0");
+    let (mut cluster, waiter) = with_waiter("BLPOP k 0");
     run_all(&mut cluster, [&script("RPUSH k job"), &script("INCR a")]);
+    assert_eq!(results(&mut cluster, waiter), JOB);
     for expected in [1, 0] {
         let (shard, mut count) = (cluster.shard(A), 0);
         for slot in &shard.slots.local_slots {
