@@ -129,6 +129,8 @@ struct ShardMessage {
     markedSlots @34 :Data;   # an answer: a bitmap of the led slots with a durable marker
     notReadOnly @35 :Void;   # an answer: the receiver has another setting, or unfinished writes
     popHolders @37 :List(Id); # an answer: the absent members that may hold popped elements (bit 59)
+    quiesce @38 :List(Id);   # wait for earlier commands; cancel other nodes' writes (bit 59)
+    quiesced @39 :Bool;      # the answer: whether those commands have ended in time
   }
 }
 

@@ -135,6 +135,14 @@ pub enum ShardMessage {
     /// popped in the shard's slots.
     #[doc(hidden)]
     PopHolders(Vec<NodeId>),
+    /// Asks a shard to wait for the commands that began before their clients were closed, paused or
+    /// given other permissions. After a change of users, it lists the nodes that are asked. The
+    /// writes that other nodes have sent so far must then not start.
+    #[doc(hidden)]
+    Quiesce(Vec<NodeId>),
+    /// The answer to `Quiesce`: whether those commands have ended in time.
+    #[doc(hidden)]
+    Quiesced(bool),
 }
 
 impl ShardMessage {
@@ -174,7 +182,7 @@ impl ShardMessage {
             | Self::CheckReadOnly { .. }
             | Self::MarkedSlots(_)
             | Self::LostSlots(_) => RELEASE_0_6,
-            Self::PopHolders(_) => RELEASE_0_7,
+            Self::PopHolders(_) | Self::Quiesce(_) | Self::Quiesced(_) => RELEASE_0_7,
             Self::CommitStep(..) => PARALLEL_COMMIT,
         }
     }
@@ -210,6 +218,8 @@ impl ShardMessage {
             | Self::EndResubscription(_)
             | Self::ResubscriptionEnded(_)
             | Self::Code(_)
+            | Self::Quiesce(_)
+            | Self::Quiesced(_)
             | Self::LocksRenewed => false,
             Self::Transfer(transfer) => matches!(transfer, Transfer::Write { .. }),
             Self::CommitStep(_, step) => {
@@ -260,6 +270,8 @@ impl ShardMessage {
             Self::PopHolders(nodes) => {
                 write_nodes(nodes, root.init_pop_holders(nodes.len() as u32));
             }
+            Self::Quiesce(nodes) => write_nodes(nodes, root.init_quiesce(nodes.len() as u32)),
+            Self::Quiesced(has_ended) => root.set_quiesced(*has_ended),
             Self::MarkedSlots(Some(slots)) => root.set_marked_slots(slots),
             Self::MarkedSlots(None) => root.set_not_read_only(()),
             Self::Swept(swept) => swept.write(root.init_swept()),
@@ -315,6 +327,8 @@ impl ShardMessage {
                 absent: read_nodes(it.get_absent().ok()?),
             },
             wire::PopHolders(nodes) => Self::PopHolders(read_nodes(nodes.ok()?)),
+            wire::Quiesce(nodes) => Self::Quiesce(read_nodes(nodes.ok()?)),
+            wire::Quiesced(has_ended) => Self::Quiesced(has_ended),
             wire::MarkedSlots(slots) => Self::MarkedSlots(Some(slots.ok()?.to_vec())),
             wire::NotReadOnly(()) => Self::MarkedSlots(None),
             wire::Swept(it) => Self::Swept(SweptSlots::read(it.ok()?)?),
@@ -419,6 +433,8 @@ mod tests {
             ShardMessage::PopHolders(vec![NodeId(1), NodeId(u128::MAX)]),
             ShardMessage::MarkedSlots(Some(vec![1, 2])),
             ShardMessage::MarkedSlots(None),
+            ShardMessage::Quiesce(vec![NodeId(1), NodeId(u128::MAX)]),
+            ShardMessage::Quiesced(true),
             ShardMessage::EndRestore(u64::MAX),
             ShardMessage::RestoreEnded(true),
             ShardMessage::KeysUsed(Database::FIRST, vec![b"key".into(), Vec::new()]),

@@ -37,6 +37,9 @@ paths! {
     FORWARDING:
         DeferredCommand, HeldRequest, Redirect, RedirectByFence, ReadAtFollower, CanceledWrite,
         LateWrite, FullSnapshotWindow;
+    /// The paths that `sim administration` must reach.
+    ADMINISTRATION:
+        AwaitedEarlierCommand, CommandCheckedAgain, ForbiddenCommit, CanceledWriteOfAbsentNode;
     /// The paths that `sim capacity` must reach.
     CAPACITY: QueuedLearnerCheckpoint;
     /// The paths that `sim cache` must reach.

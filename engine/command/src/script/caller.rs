@@ -50,7 +50,7 @@ impl Caller {
     }
 
     /// Encodes an EVAL or `EVAL_RO` of the script `text`, with the keys and arguments in `args`.
-    /// For FCALL, `text` is the name of the function.
+    /// For FCALL, `text` is the name of the function. This caller replaces any that `args` carry.
     pub fn encode_eval(&self, command: &Command, text: &[u8], args: &Args<'_>) -> Vec<u8> {
         let mut body = Vec::with_capacity(text.len() + 256);
         let mut words = Reply::new(&mut body, false);
@@ -61,13 +61,14 @@ impl Caller {
             _ => b"EVAL_RO",
         });
         words.bulk(text);
+        let key_count = split_key_count(args.get(2)).0;
         match &self.user {
             Some(user) => {
                 let address = self.address.map(|it| it.to_string()).unwrap_or_default();
                 let rules = user.encode_permissions();
-                words.bulk(&[args.get(2), address.as_bytes(), &rules].join(&b' '));
+                words.bulk(&[key_count, address.as_bytes(), &rules].join(&b' '));
             }
-            None => words.bulk(args.get(2)),
+            None => words.bulk(key_count),
         }
         args.iter().skip(3).for_each(|word| words.bulk(word));
         body

@@ -56,6 +56,7 @@ use crate::shard::features::users::login::Credentials;
 use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::runtime::forwarding::Forwarder;
 use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::quiescence::Awaited;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::stats::client_limits::ClientLimit;
@@ -312,8 +313,9 @@ impl Clients {
         }
     }
 
-    /// Closes a connection from this side.
+    /// Closes a connection from this side. Its transactions abort, unless they may have committed.
     pub(crate) fn disconnect(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
+        self.connections.get(connection_id).inspect(|it| it.session.end_authority());
         env.context.actions.push_back(Action::Close(connection_id));
         self.on_closed(env, connection_id);
     }
@@ -321,6 +323,8 @@ impl Clients {
     /// Cleans up after a connection was closed by either side. Its writing tasks keep running, and
     /// long replies offered for it are declined.
     pub(crate) fn on_closed(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
+        // An administrator may yet delete the user, or pause the node.
+        self.add_earlier_commands(connection_id, Awaited::Writes, env.context.now.moment);
         let Some(mut connection) = self.connections.close(connection_id) else { return };
         self.backpressure.input_limiter.remove(connection_id);
         self.messaging.on_closed(
@@ -397,6 +401,7 @@ impl Clients {
             self.connections.task_queue.shrink();
         }
         self.close_idle_clients(&active, env);
+        self.remove_ended_commands();
         self.connections.check_soft_output_limits(now);
         self.connections.budget.release.on_tracking_bytes(env.context.counters.tracking_bytes);
         self.enforce_budget_among(&active, slots, env);

@@ -37,6 +37,7 @@ mod script_calls;
 mod script_errors;
 mod sentinel;
 mod split;
+mod stopped_clients;
 mod subscriber_counts;
 mod sweeps;
 mod transaction_time;

@@ -27,6 +27,10 @@ impl ConnectionId {
         Self { index: Self::NO_CLIENT_INDEX, generation: tag }
     }
 
+    pub(crate) fn is_internal(self) -> bool {
+        self.index == Self::NO_CLIENT_INDEX
+    }
+
     /// Whether the remote end is a client or a peer.
     #[inline]
     pub(crate) fn remote_kind(self) -> ClientOrPeer {

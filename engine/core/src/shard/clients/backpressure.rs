@@ -28,6 +28,7 @@ use super::Clients;
 use super::connection::{Connection, Connections};
 use super::session::Pause;
 use crate::shard::context::Context;
+use crate::shard::mesh::shard_request::PauseTimes;
 use crate::shard::transport::ConnectionId;
 use input_limiter::InputLimiter;
 use pause::ClientPause;
@@ -62,15 +63,26 @@ impl Backpressure {
         self.input_limiter.limit_for_container(bytes_max);
     }
 
-    /// Pauses writes, or with `all` every command, until `until`. This never shortens or weakens an
-    /// active pause.
-    pub(crate) fn pause(&mut self, until: Moment, all: bool) {
-        self.pause = Some(ClientPause::merged(self.pause, until, all));
+    /// Pauses writes, or with `all` every command. This never shortens or weakens an active pause.
+    pub(crate) fn pause(&mut self, times: PauseTimes, all: bool) {
+        self.pause = Some(ClientPause::merged(self.pause, times, all));
+    }
+
+    /// Ends the hold of a CLIENT PAUSE that has its reply.
+    pub(crate) fn restart_pause(&mut self, times: PauseTimes) {
+        if let Some(pause) = &mut self.pause {
+            pause.restart(times);
+        }
+    }
+
+    /// The pause of CLIENT PAUSE. Unlike that for the disk, it also holds admitted commands.
+    pub(crate) fn requested_pause(&self) -> Option<ClientPause> {
+        self.pause.filter(|pause| pause.is_requested())
     }
 
     /// Pauses writes until `until`, unless a pause is already active.
     pub(crate) fn pause_writes(&mut self, until: Moment) {
-        self.pause.get_or_insert(ClientPause::merged(None, until, false));
+        self.pause.get_or_insert(ClientPause::of_writes(until));
     }
 
     /// Pauses writes for a short time as CLIENT PAUSE does, so that admitted ones wait too.

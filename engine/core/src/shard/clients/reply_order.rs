@@ -208,6 +208,11 @@ impl ReplyOrder {
         next.is_some_and(|next| next.sent.is_some_and(|sent| sent.is_answered_soon))
     }
 
+    /// The pending replies, with their sequence numbers.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &QueuedReply)> {
+        (self.first_seq..).zip(&self.pending)
+    }
+
     /// The replies that peers have offered.
     pub(crate) fn long_reply_offers(&self) -> impl Iterator<Item = Offer> {
         self.pending.iter().filter_map(QueuedReply::long_reply_offer)

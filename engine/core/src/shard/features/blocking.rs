@@ -113,6 +113,15 @@ impl BlockedClients {
         self.waiters.iter().filter(|(_, it)| it.pops_in.is_some()).count() + self.returns.count()
     }
 
+    /// Whether some pops are still to be undone.
+    pub(crate) fn has_returns(&self) -> bool {
+        self.returns.count() > 0
+    }
+
+    pub(crate) fn task_of(&self, waiter: usize) -> TaskId {
+        self.waiters[waiter].task
+    }
+
     /// Runs a blocking command of a client that has no pending reply. It needs a task unless the
     /// fast path finds elements.
     pub(crate) fn begin(&mut self, io: &mut ShardIo<'_>, call: &Invocation<'_>, it: Blocking) {

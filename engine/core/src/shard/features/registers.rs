@@ -1,7 +1,7 @@
 //! Drives the node's [registers](crate::register), the users and the stored settings, and replies
 //! to the clients that change them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use piccolo_command::pubsub::directory::ShardAddress;
@@ -15,10 +15,13 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
+use crate::shard::protocol::failure::into_reply;
 use crate::shard::protocol::{with_args, write_reply};
 use crate::shard::runtime::forwarding::direct::Target;
 use crate::shard::runtime::inbox::{DirectAnswer, Inbox};
 use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::quiescence;
+use crate::shard::runtime::task_runner::with_clients;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::users::SharedUsers;
@@ -32,6 +35,8 @@ const ADVANCE_INTERVAL_FOR_CHANGE: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(crate) enum Register {
     Users,
+    /// Only a file of the users is written.
+    UserFile,
     /// With the part of CONFIG SET that is only for this node, and applies only after a success.
     Settings(Vec<Setting>),
 }
@@ -41,6 +46,8 @@ pub(crate) enum Register {
 pub(crate) struct RegisterDriver {
     /// The clients that wait for a change, by client id.
     changing_clients: BTreeMap<u64, (ReplyTo, Register)>,
+    /// The clients whose change of the users is in force, and waits for earlier commands.
+    quiescing_clients: BTreeSet<ConnectionId>,
     next_advance_at: Moment,
     /// When the shard must wake to advance the replicas, even without a message.
     wake_at: Option<Moment>,
@@ -55,9 +62,16 @@ impl RegisterDriver {
         self.wake_at.unwrap_or(Moment::NEVER)
     }
 
+    pub(crate) fn has_change_of(&self, client: ConnectionId) -> bool {
+        self.changing_clients.values().any(|(to, _)| to.connection_id == client)
+            || self.quiescing_clients.contains(&client)
+    }
+
     pub(super) fn is_changing_users(&self, client: ConnectionId) -> bool {
         let mut all = self.changing_clients.values();
-        all.any(|(to, register)| to.connection_id == client && matches!(register, Register::Users))
+        all.any(|(to, register)| {
+            to.connection_id == client && !matches!(register, Register::Settings(_))
+        }) || self.quiescing_clients.contains(&client)
     }
 
     /// Passes the peers' answers to a replica, advances it, and sends its requests. Returns the
@@ -138,6 +152,7 @@ impl Clients {
             let Some((to, register)) = self.registers.changing_clients.remove(&id) else {
                 continue;
             };
+            let awaits_commands = matches!((&register, &outcome), (Register::Users, Ok(_)));
             if let (Register::Settings(of_node), Ok(_)) = (register, &outcome) {
                 self.change_own_settings(slots, env, &of_node);
                 env.mesh.broadcast(&ShardRequest::ChangeSettings(of_node));
@@ -147,7 +162,12 @@ impl Clients {
                 Ok(Some(count)) => reply.count(count),
                 Err(text) => reply.error(&text),
             });
-            self.connections.deliver(&mut env.context, to, &bytes);
+            if awaits_commands {
+                self.registers.quiescing_clients.insert(to.connection_id);
+                self.connections.task_queue.spawn(move || reply_after_earlier_commands(to, bytes));
+            } else {
+                self.connections.deliver(&mut env.context, to, &bytes);
+            }
         }
         let RegisterDriver { changing_clients, next_advance_at, wake_at, .. } = &mut self.registers;
         let is_idle = changing_clients.is_empty();
@@ -187,4 +207,14 @@ impl Clients {
         }
         true
     }
+}
+
+/// Sends `reply` to a client whose change of the users is in force, once no node runs a command
+/// under the old rules.
+async fn reply_after_earlier_commands(to: ReplyTo, reply: Vec<u8>) {
+    let result = quiescence::await_cluster().await.map(|()| reply);
+    with_clients(|clients, _, env| {
+        clients.registers.quiescing_clients.remove(&to.connection_id);
+        clients.connections.deliver(&mut env.context, to, &into_reply(result));
+    });
 }

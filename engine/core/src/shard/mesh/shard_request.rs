@@ -17,6 +17,15 @@ use crate::stats::durations::HISTOGRAM_BUCKET_COUNT;
 /// Names a task within its shard: its connection, and the sequence number of its reply.
 pub(crate) type TaskId = (ConnectionId, u64);
 
+/// The times of a CLIENT PAUSE, by this node's clock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PauseTimes {
+    /// The end of its timeout.
+    pub(crate) until: Moment,
+    /// It also lasts while its reply waits for earlier commands, which is at most until then.
+    pub(crate) held_until: Moment,
+}
+
 /// A request to a shard itself, not to one of its slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ShardRequest {
@@ -26,11 +35,12 @@ pub(crate) enum ShardRequest {
     KillClients(ClientFilter),
     /// Pause all commands of clients, or only writes.
     PauseClients {
-        /// End of the pause, by this node's clock.
-        until: Moment,
+        times: PauseTimes,
         /// Whether reads are paused too.
         all: bool,
     },
+    /// The pause with this `held_until` has its reply, and lasts until this later time.
+    RestartPause(PauseTimes),
     /// End the pause.
     UnpauseClients,
     /// Replace the copy of the nodes' announcements.

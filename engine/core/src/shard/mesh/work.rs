@@ -28,8 +28,18 @@ pub(crate) const REQUEST_LIFETIME_MAX: Duration = Duration::from_secs(20);
 /// fixed time, which no request may outlive.
 pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
 
+/// A request's timeout grows by one millisecond per this many bytes. A 64 MiB value goes to the
+/// leader and to each replica, which takes a second on an idle two-core machine.
+const BYTES_PER_EXTRA_TIMEOUT_MILLISECOND: usize = 8 << 10;
+
 /// Stands for no limit, since no leader has this term.
 pub(crate) const ANY_TERM: Term = Term(0);
+
+/// By how much the timeout of a request of `bytes` exceeds the leader wait.
+#[inline]
+pub(crate) fn extra_timeout(bytes: usize) -> Duration {
+    Duration::from_millis((bytes / BYTES_PER_EXTRA_TIMEOUT_MILLISECOND) as u64)
+}
 
 /// A request for the shard that holds a slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,6 +76,8 @@ pub(crate) struct PeerWrite {
     pub(crate) id: u64,
     pub(crate) slot: Slot,
     pub(crate) term: Term,
+    /// Its first deadline, without the extra time for its size.
+    pub(crate) base_deadline: Moment,
 }
 
 impl SlotRequestHeader {
@@ -82,14 +94,18 @@ impl SlotRequestHeader {
         self.deadline <= now && self.term != ANY_TERM
     }
 
+    /// `bytes` is the length of the request.
     #[inline]
-    pub(crate) fn peer_write(&self, requester: Requester) -> Option<PeerWrite> {
-        let Self { source, slot, term, .. } = *self;
+    pub(crate) fn peer_write(&self, bytes: usize, requester: Requester) -> Option<PeerWrite> {
+        let Self { source, slot, term, deadline, .. } = *self;
         (term != ANY_TERM).then(|| PeerWrite {
             source,
             id: requester.address.request_id(),
             slot,
             term,
+            base_deadline: Moment(
+                deadline.0.saturating_sub(extra_timeout(bytes).as_micros() as u64),
+            ),
         })
     }
 }

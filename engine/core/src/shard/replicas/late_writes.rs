@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use piccolo_ring::group::Group;
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
 
@@ -31,6 +32,8 @@ const PERMIT_LIFETIME_MAX: Duration = Duration::from_secs(2);
 pub(crate) struct CanceledWrites {
     keys: BTreeSet<RequestKey>,
     by_expiry: VecDeque<(Moment, RequestKey)>,
+    /// Each entry has some nodes, and cancels the writes of all others up to a deadline.
+    of_other_nodes: Vec<(Vec<NodeId>, Moment)>,
 }
 
 impl CanceledWrites {
@@ -39,11 +42,26 @@ impl CanceledWrites {
             self.keys.remove(&key);
         }
         self.by_expiry.shrink_to(4 * self.by_expiry.len());
+        self.of_other_nodes.retain(|(_, deadline)| now < *deadline + REQUEST_LIFETIME_MAX);
+    }
+
+    /// Cancels the writes that nodes other than `nodes` have sent before `now`, wherever they are
+    /// on their way. Their deadlines tell them from later writes: a peer gives each write nine
+    /// tenths of its `timeout`.
+    pub(crate) fn cancel_all_except(&mut self, nodes: Vec<NodeId>, now: Moment, timeout: Duration) {
+        self.of_other_nodes.retain(|(earlier, _)| *earlier != nodes);
+        self.of_other_nodes.push((nodes, now + timeout * 9 / 10));
     }
 
     #[inline]
-    fn contains(&self, PeerWrite { source, id, .. }: &PeerWrite) -> bool {
-        !self.keys.is_empty() && self.keys.contains(&(source.node, source.shard, *id))
+    fn contains(&self, PeerWrite { source, id, base_deadline, .. }: &PeerWrite) -> bool {
+        let is_of_absent_node = self
+            .of_other_nodes
+            .iter()
+            .any(|(nodes, deadline)| base_deadline <= deadline && !nodes.contains(&source.node));
+        Path::CanceledWriteOfAbsentNode.count_if(is_of_absent_node);
+        is_of_absent_node
+            || !self.keys.is_empty() && self.keys.contains(&(source.node, source.shard, *id))
     }
 }
 
@@ -60,7 +78,7 @@ impl<O: Observer> Replicas<O> {
         let Some(ShardMessage::CancelRequest(id)) = ShardMessage::decode(work.body) else {
             return env.reply(requester, MALFORMED_REQUEST);
         };
-        let CanceledWrites { keys, by_expiry } = &mut self.canceled_writes;
+        let CanceledWrites { keys, by_expiry, .. } = &mut self.canceled_writes;
         if keys.len() >= CANCELED_WRITES_MAX {
             return env.refuse(requester, ClusterError::Busy);
         }
@@ -86,7 +104,8 @@ impl<O: Observer> Replicas<O> {
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) -> bool {
-        work.head.peer_write(requester).is_some_and(|it| self.may_be_canceled(slot_index, &it))
+        let write = work.head.peer_write(work.body.len(), requester);
+        write.is_some_and(|it| self.may_be_canceled(slot_index, &it))
     }
 
     /// Whether no leader has canceled a submitted transaction so far.

@@ -5,17 +5,19 @@ use std::cmp::Reverse;
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::{Reply, value};
+use piccolo_schema::time::Moment;
 
 use super::task::{OnDisconnect, Task};
-use super::task_runner::{try_begin_task, with_shard};
+use super::task_runner::{try_begin_task, with_clients, with_shard};
 use super::wait::until_retry;
 use super::{call, task};
 use crate::shard::clients::connection::Connections;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::shard_request::{ShardRequest, TaskId};
+use crate::shard::mesh::shard_request::{PauseTimes, ShardRequest, TaskId};
 use crate::shard::mesh::slot_stats::SlotStatsQuery;
 use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::failure::{Cause, Failure};
+use crate::shard::runtime::quiescence;
 use crate::shard::transport::ConnectionId;
 
 const NOT_LISTED_ERROR: &[u8] = b"-TRYAGAIN a live node has not answered: see `piccolo status`, \
@@ -62,15 +64,28 @@ pub(crate) fn begin_broadcast(
     peers: Option<PeerQuery>,
     format: AnswerMergeFormat,
 ) -> Option<TaskId> {
-    let shards = env.context.shards;
+    let (shards, started_at) = (env.context.shards, env.context.now.moment);
+    let kills = matches!(request, ShardRequest::KillClients(_));
+    let pause =
+        if let ShardRequest::PauseClients { times, .. } = request { Some(*times) } else { None };
     let merge = async move {
         let mut answers = call::queued_answers(shards.into()).await;
-        if let Some(peers) = peers {
-            peers.ask(&mut answers).await?;
+        let answered = match peers {
+            Some(peers) => peers.ask(&mut answers).await?,
+            None => Vec::new(),
+        };
+        if kills {
+            let concerned = shards_with_kills(&answered, &answers[shards.into()..]);
+            Box::pin(quiescence::await_shards(&concerned, task::now().moment + DEADLINE)).await?;
+        } else if let Some(times) = pause {
+            let result = Box::pin(quiescence::await_shards(&[], started_at + DEADLINE)).await;
+            restart_pause(times, started_at);
+            result?;
         }
         Ok(task::reply(|reply| format.merge(&answers, reply)))
     };
-    let make = || Task::new(OnDisconnect::Cancel, merge);
+    // Only its task ends the hold of a pause.
+    let make = || Task::new(OnDisconnect::continue_if(pause.is_some()), merge).without_keys();
     let task = try_begin_task(connections, &mut env.context, client, make)?;
     for batch in env.mesh.sibling_batches() {
         batch.shard_requests.push((Some(task), request.clone()));
@@ -78,24 +93,47 @@ pub(crate) fn begin_broadcast(
     Some(task)
 }
 
+/// The shards whose `answers` count a closed client. If none does, the command may be a repeat that
+/// is to wait again, so all are returned.
+fn shards_with_kills(shards: &[ShardAddress], answers: &[Vec<u8>]) -> Vec<ShardAddress> {
+    let counted = shards.iter().zip(answers).filter(|(_, answer)| value::integer(answer) > Some(0));
+    let counted: Vec<_> = counted.map(|(shard, _)| *shard).collect();
+    if counted.is_empty() { shards.to_vec() } else { counted }
+}
+
+/// Lets a pause last for its whole timeout after its reply, in all shards.
+fn restart_pause(times: PauseTimes, started_at: Moment) {
+    let until = task::now().moment + times.until.since(started_at);
+    let times = PauseTimes { until, ..times };
+    with_clients(|clients, _, env| {
+        clients.backpressure.restart_pause(times);
+        env.mesh.broadcast(&ShardRequest::RestartPause(times));
+    });
+}
+
 impl PeerQuery {
-    /// Adds the answers of all live nodes to those of this one.
-    async fn ask(mut self, answers: &mut Vec<Vec<u8>>) -> Result<(), Failure> {
+    /// Adds the answers of all live nodes to those of this one. Returns the shards that have
+    /// answered.
+    async fn ask(mut self, answers: &mut Vec<Vec<u8>>) -> Result<Vec<ShardAddress>, Failure> {
+        let mut answered = Vec::new();
         if self.has_killed_all(answers) {
-            return Ok(());
+            return Ok(answered);
         }
         let (deadline, mut result) = (task::now().moment + DEADLINE, Ok(()));
         loop {
             let shards = std::mem::take(&mut self.shards);
             call::shards(&shards, &self.body, deadline, |shard, answer| match answer {
-                Ok(answer) => answers.push(answer),
+                Ok(answer) => {
+                    answers.push(answer);
+                    answered.push(shard);
+                }
                 Err(Failure { cause: Cause::Unknown, .. }) => self.shards.push(shard),
                 Err(failure) => result = Err(failure),
             })
             .await;
             with_shard(|shard| self.shards.retain(|it| shard.is_live(it.node)));
             if self.shards.is_empty() || self.has_killed_all(answers) {
-                return result;
+                return result.map(|()| answered);
             } else if self.kills_max.is_some() {
                 // A repeat would not count the clients that the lost request has closed.
                 return Err(Failure { cause: Cause::Unknown, reply: KILL_UNKNOWN_ERROR.into() });

@@ -35,6 +35,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::AnswerBuffer;
 use crate::shard::mesh::error::ClusterError;
+use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::mesh::work::{
     ANY_TERM, DEADLINE, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
@@ -46,6 +47,7 @@ use crate::shard::protocol::step::{Step, StepAnswer};
 use crate::shard::protocol::{Kind, SlotRequest, with_args};
 use crate::shard::replicas::routes::Destination;
 use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::quiescence::EarlierCommands;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use direct::DirectRequests;
@@ -70,12 +72,23 @@ pub(crate) struct Forwarder {
     /// The requests that go to one particular shard, not to whichever node leads a slot.
     pub(crate) direct: DirectRequests,
     follower_reads: FollowerReads,
+    /// The commands for which the reply to an administrator waits.
+    pub(super) earlier_commands: EarlierCommands,
 }
 
 impl Forwarder {
     /// Sets the timeout of forwarded requests, which includes the wait for a leader.
     pub(crate) fn set_leader_wait(&mut self, wait: Duration) {
         self.requests.request_timeout = RequestTimeout(wait);
+    }
+
+    pub(crate) fn leader_wait(&self) -> Duration {
+        self.requests.request_timeout.0
+    }
+
+    /// The commands and tasks that have unanswered requests.
+    pub(crate) fn commands(&self) -> BTreeSet<TaskId> {
+        self.requests.iter().map(|it| (it.reply_to.connection_id, it.reply_to.reply_seq)).collect()
     }
 
     /// Number of unanswered requests.
@@ -105,12 +118,15 @@ impl Forwarder {
         self.requests.shrink();
     }
 
-    /// Restarts the timeout of a request that `node` is executing. Returns false if it has ended.
+    /// Restarts the timeout of a request that `node` is executing. Returns false if it has ended,
+    /// or an administrator waits for its end.
     pub(crate) fn renew(&mut self, node: NodeId, id: u64, now: Moment) -> bool {
         let timeout = self.requests.request_timeout;
-        let is_at_node =
-            |it: &&mut PendingRequest| it.sent_on_link().is_some_and(|to| to.0 == node);
-        let Some(request) = self.requests.get_mut(id).filter(is_at_node) else { return false };
+        let may_renew = |it: &&mut PendingRequest| {
+            it.sent_on_link().is_some_and(|to| to.0 == node)
+                && !self.earlier_commands.is_awaited(it.reply_to)
+        };
+        let Some(request) = self.requests.get_mut(id).filter(may_renew) else { return false };
         request.head.deadline =
             request.head.deadline.max(timeout.deadline(now, request.body.len()));
         request.is_running = true;
@@ -409,6 +425,10 @@ impl ShardIo<'_> {
         if let Some(error) = request.partial_execution_error(&env.context) {
             return forwarder.fail(connections, &mut env.context, id, error);
         }
+        if forwarder.earlier_commands.is_refused(request.reply_to) && request.starts_command() {
+            let error = ClusterError::NotServed(request.head.slot);
+            return forwarder.fail(connections, &mut env.context, id, error);
+        }
         let (slot, seq, bytes) = (request.head.slot, request.seq, request.body.len());
         let to = slots.destination(&env.context, slot, bytes);
         let fence = forwarder.requests.redirect_rounds.current_round_of(slot);
@@ -419,7 +439,9 @@ impl ShardIo<'_> {
         };
         let overtakes = forwarder.requests.has_parked(slot)
             || paths.as_ref().is_some_and(|paths| paths.overtakes(slot, seq, (to, fence)));
-        if is_unreachable || overtakes {
+        // Without the lease, the client may have lost the permission.
+        let awaits_lease = !env.context.users.is_confirmed && request.starts_command();
+        if is_unreachable || overtakes || awaits_lease {
             return forwarder.requests.park(id, env.context.now.moment + PARKED_RETRY_DELAY);
         }
         if let Some(paths) = paths {

@@ -68,6 +68,8 @@ pub(super) struct Mailbox {
     now: Now,
     resp3: bool,
     is_client_gone: bool,
+    /// The task uses no keys, or checks its client's permissions again before it does.
+    has_not_begun: bool,
     /// A subtask runs, whose caller still holds earlier answers.
     is_in_subtask: bool,
     /// The answers of slots and the turns that the task has not taken yet, oldest first.
@@ -93,6 +95,11 @@ pub(crate) fn now() -> Now {
 
 pub(crate) fn is_client_gone() -> bool {
     with_mailbox(|mailbox| mailbox.is_client_gone)
+}
+
+/// Sets whether the task may read or write without another check of its client's permissions.
+pub(crate) fn set_begun(has_begun: bool) {
+    with_mailbox(|mailbox| mailbox.has_not_begun = !has_begun);
 }
 
 /// Encodes a reply in the client's protocol.
@@ -139,6 +146,19 @@ impl Task {
         future: impl Future<Output = ReplyResult> + Send + 'static,
     ) -> Self {
         Self { running: Some((Box::pin(future), Box::default())), on_disconnect }
+    }
+
+    /// Marks a task for which an administrator's reply need not wait.
+    pub(crate) fn without_keys(mut self) -> Self {
+        if let Some((_, mailbox)) = &mut self.running {
+            mailbox.has_not_begun = true;
+        }
+        self
+    }
+
+    /// Whether it may read or write without another check of its client's permissions.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.running.as_ref().is_some_and(|(_, mailbox)| !mailbox.has_not_begun)
     }
 
     /// Moves the function out, so that it can borrow the shard that stores this task.

@@ -139,7 +139,7 @@ fn finish_task(
 
 /// An unfinished task, and whether its requests ask for RESP3.
 #[inline]
-fn find_task(connections: &mut Connections, id: TaskId) -> Option<(&mut Task, bool)> {
+pub(crate) fn find_task(connections: &mut Connections, id: TaskId) -> Option<(&mut Task, bool)> {
     let Some(connection) = connections.table.get_mut(id.0) else {
         return connections.task_queue.detached.get_mut(&id).map(|(task, resp3)| (task, *resp3));
     };

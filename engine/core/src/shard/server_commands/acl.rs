@@ -29,13 +29,16 @@ impl ServerCommandCall<'_> {
             AclCommand::DelUser => return self.propose(Change::DelUsers(words(2).collect())),
             AclCommand::Load => {
                 let defaults = view.defaults.clone();
-                return self.change_users(|users, origin| users.load(origin, defaults));
+                return self
+                    .change_users(Register::Users, |users, origin| users.load(origin, defaults));
             }
             AclCommand::Save => {
                 // A cluster's configured password stays out of the file, so that it can be rotated.
                 let is_saved = is_redis_server(&self.env.context) || view.has_new_node_password();
                 let passwords = is_saved.then(|| view.defaults.node_passwords.clone());
-                return self.change_users(|users, origin| users.save(origin, passwords));
+                return self.change_users(Register::UserFile, |users, origin| {
+                    users.save(origin, passwords)
+                });
             }
             _ => self.send_answer(|call, reply| call.answer_acl_query(which, args, reply)),
         }
@@ -93,7 +96,7 @@ impl ServerCommandCall<'_> {
     }
 
     fn propose(&mut self, change: Change) -> bool {
-        self.change_users(|users, origin| {
+        self.change_users(Register::Users, |users, origin| {
             users.with_replica(|replica| replica.propose(change, origin));
             Ok(())
         })
@@ -101,14 +104,9 @@ impl ServerCommandCall<'_> {
 
     pub(super) fn change_users(
         &mut self,
+        register: Register,
         submit: impl FnOnce(&SharedUsers, Origin) -> Result<(), &'static str>,
     ) -> bool {
-        self.clients.change_register(
-            self.slots,
-            self.env,
-            self.connection_id,
-            Register::Users,
-            submit,
-        )
+        self.clients.change_register(self.slots, self.env, self.connection_id, register, submit)
     }
 }

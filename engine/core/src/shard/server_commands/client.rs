@@ -12,7 +12,8 @@ use crate::shard::clients::client_list::own_client_list_line;
 use crate::shard::clients::session::{ListenerKind, ReplyMode, Session, is_valid_name};
 use crate::shard::context::settings::PipelineOrder;
 use crate::shard::mesh::client_filter::{ClientFilter, FilterUse};
-use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::mesh::shard_request::{PauseTimes, ShardRequest};
+use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::direct::Direct;
 use crate::shard::runtime::broadcast::{AnswerMergeFormat, PeerQuery};
 
@@ -20,6 +21,9 @@ pub(super) const INVALID_CLIENT_NAME_ERROR: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
 
 const INVALID_TIMEOUT_ERROR: &str = "ERR timeout is not an integer or out of range";
+
+/// The longest wait of CLIENT PAUSE for earlier commands, and time for its end to reach all shards.
+const PAUSE_HOLD_MAX: Duration = DEADLINE.saturating_add(Duration::from_secs(5));
 
 /// The most bytes of filters that are copied to each shard of the other nodes.
 const FILTER_BYTES_MAX: usize = 1 << 20;
@@ -168,7 +172,8 @@ fn parse_client_pause(args: &Args<'_>, now: Moment) -> Result<ShardRequest, Stri
     if millis > PAUSE_MILLIS_MAX {
         return Err(format!("ERR timeout of {millis} ms exceeds the limit of {PAUSE_MILLIS_MAX}"));
     }
-    Ok(ShardRequest::PauseClients { until: now + Duration::from_millis(millis), all })
+    let (until, held_until) = (now + Duration::from_millis(millis), now + PAUSE_HOLD_MAX);
+    Ok(ShardRequest::PauseClients { times: PauseTimes { until, held_until }, all })
 }
 
 fn set_info(session: &mut Session, option: &[u8], value: &[u8]) -> Result<(), String> {

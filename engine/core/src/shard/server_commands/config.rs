@@ -22,6 +22,7 @@ use crate::shard::context::settings::text::{
     NOT_AN_INTEGER_ERROR, parse_memory_size, parse_setting,
 };
 use crate::shard::features::pubsub::event_setting::needs_timestamps;
+use crate::shard::features::registers::Register;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
 use crate::users::Assignment;
@@ -152,7 +153,7 @@ impl ServerCommandCall<'_> {
         let Some(running) = directives::running_config(&self.env.context) else {
             return self.refuse("ERR The server is running without a config file");
         };
-        let is_begun = self.change_users(|users, origin| {
+        let is_begun = self.change_users(Register::UserFile, |users, origin| {
             users.rewrite_config(origin, running);
             Ok(())
         });

@@ -19,7 +19,9 @@ impl ServerCommandCall<'_> {
     /// Replies once the file is saved, unless the node then stops.
     pub(super) fn save_file(&mut self, purpose: Purpose) -> bool {
         let client = self.connection_id;
-        self.begin_task(|| Task::new(OnDisconnect::Continue, wait_for_save(client, purpose)))
+        self.begin_task(|| {
+            Task::new(OnDisconnect::Continue, wait_for_save(client, purpose)).without_keys()
+        })
     }
 
     /// Replies once the WAL is fsynced, while the file is still being written.

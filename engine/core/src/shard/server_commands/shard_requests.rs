@@ -16,6 +16,7 @@ use crate::shard::mesh::client_filter::{ClientFilter, FilterUse};
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::Direct;
+use crate::shard::runtime::quiescence::Awaited;
 use crate::shard::slots::Slots;
 
 /// An answer to another node is one frame. This is enough for about 100,000 clients of a shard.
@@ -83,7 +84,12 @@ impl ServerCommands {
                 drop_standing_requests_of_link(slots, *shard, *link);
             }
             ShardRequest::KillClients(filter) => reply.integer(kill(clients, env, filter)),
-            ShardRequest::PauseClients { until, all } => clients.backpressure.pause(*until, *all),
+            ShardRequest::PauseClients { times, all } => {
+                clients.backpressure.pause(*times, *all);
+                let awaited = if *all { Awaited::All } else { Awaited::Writes };
+                clients.add_all_earlier_commands(awaited, context.now.moment);
+            }
+            ShardRequest::RestartPause(times) => clients.backpressure.restart_pause(*times),
             ShardRequest::UnpauseClients => {
                 clients.backpressure.unpause(&mut clients.connections, context);
             }

@@ -48,7 +48,8 @@ impl ServerCommandCall<'_> {
         };
         session.is_backup_tool = true;
         let (content, client) = (session.rdb_content, self.connection_id);
-        let is_begun = self.begin_task(|| Task::new(OnDisconnect::Cancel, send(client, content)));
+        let is_begun = self
+            .begin_task(|| Task::new(OnDisconnect::Cancel, send(client, content)).without_keys());
         if is_begun {
             self.audit("backup", b"SYNC");
         }

@@ -104,7 +104,11 @@ impl Slots {
             Some(ShardMessage::PermitGrant(grant)) if led_slot.is_none() => {
                 return self.on_permit_grant(env.context.now.moment, sender, &grant);
             }
-            Some(it @ (ShardMessage::RenewRequest(_) | ShardMessage::KillScripts { .. })) => {
+            Some(
+                it @ (ShardMessage::RenewRequest(_)
+                | ShardMessage::KillScripts { .. }
+                | ShardMessage::Quiesce(_)),
+            ) => {
                 return self.submissions.add_message(env, it, work.head.source.node, requester);
             }
             Some(ShardMessage::CheckReadOnly { .. }) if led_slot.is_none() => {

@@ -296,8 +296,11 @@ fn a_chain_on_leaderless_slots_ends_after_two_timeouts() {
 fn a_pause_of_writes_covers_deferred_writes() {
     let mut cluster = cluster();
     let client = begin(&mut cluster, C, "SETNX k 1; GET b; RPUSH a 1");
-    assert_eq!(call_at(&mut cluster, C, "CLIENT PAUSE 9000 WRITE"), "+OK");
+    let administrator = cluster.client(C);
+    assert_eq!(call(&mut cluster, administrator, "CLIENT PAUSE 9000 WRITE"), "");
     cluster.resume(replies(A, C));
+    cluster.retry();
+    assert_eq!(read(&mut cluster, administrator), "+OK");
     assert_eq!(read(&mut cluster, client), ":1 $-1");
     call_at(&mut cluster, C, "CLIENT UNPAUSE");
     assert_eq!(read(&mut cluster, client), ":1");

@@ -6,6 +6,7 @@ use piccolo_resp::{Args, Span};
 use piccolo_schema::time::Moment;
 
 use crate::shard::clients::session::{Pause, Session};
+use crate::shard::mesh::shard_request::PauseTimes;
 
 /// Maximum pause in milliseconds: one hour, so that a pause from a typo ends by itself.
 pub(crate) const PAUSE_MILLIS_MAX: u64 = 3_600_000;
@@ -14,19 +15,47 @@ pub(crate) const PAUSE_MILLIS_MAX: u64 = 3_600_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ClientPause {
     until: Moment,
+    /// While CLIENT PAUSE waits for earlier commands: the end of that wait, else 0.
+    held_until: Moment,
+    /// A client has asked for the pause. Otherwise the disk is behind.
+    is_requested: bool,
     /// All commands are paused, not only writes.
     includes_reads: bool,
 }
 
 impl ClientPause {
+    /// A pause of writes for the disk.
+    pub(super) fn of_writes(until: Moment) -> Self {
+        Self { until, held_until: Moment(0), is_requested: false, includes_reads: false }
+    }
+
     /// A pause that covers both the requested pause and the active one.
-    pub(crate) fn merged(old: Option<Self>, until: Moment, includes_reads: bool) -> Self {
-        let old = old.unwrap_or(Self { until, includes_reads });
-        Self { until: old.until.max(until), includes_reads: old.includes_reads || includes_reads }
+    pub(super) fn merged(old: Option<Self>, times: PauseTimes, includes_reads: bool) -> Self {
+        let old = old.unwrap_or(Self::of_writes(times.until));
+        Self {
+            until: old.until.max(times.until),
+            held_until: old.held_until.max(times.held_until),
+            is_requested: true,
+            includes_reads: old.includes_reads || includes_reads,
+        }
+    }
+
+    /// Lets the timeout count from the reply to CLIENT PAUSE. A later command keeps its own hold.
+    pub(super) fn restart(&mut self, times: PauseTimes) {
+        if self.is_requested {
+            self.until = self.until.max(times.until);
+        }
+        if self.held_until == times.held_until {
+            self.held_until = Moment(0);
+        }
+    }
+
+    pub(super) fn is_requested(self) -> bool {
+        self.is_requested
     }
 
     pub(crate) fn until(self) -> Moment {
-        self.until
+        self.until.max(self.held_until)
     }
 
     /// Whether a client's command must wait. If it is the `first` unexecuted command, the session

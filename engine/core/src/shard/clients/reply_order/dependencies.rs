@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use piccolo_command::{OrderClass, Pipelining};
+use piccolo_command::{Command, OrderClass, Pipelining};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
@@ -75,6 +75,7 @@ struct DeferredCommands {
 #[derive(Debug)]
 pub(crate) struct DeferredCommand {
     pub(crate) reply_seq: u64,
+    pub(crate) command: &'static Command,
     pub(crate) request: SlotRequest<'static>,
     pub(crate) resp3: bool,
     /// The reply that it gets instead of being sent, because an awaited command has failed.
@@ -239,6 +240,7 @@ impl ReplyOrder {
     /// Defers the command of the last pending reply.
     pub(crate) fn defer_last(
         &mut self,
+        command: &'static Command,
         pipelining: Pipelining,
         request: SlotRequest<'static>,
         resp3: bool,
@@ -254,6 +256,7 @@ impl ReplyOrder {
         deferred.bytes += memory_bytes(&request);
         deferred.queues[pipelining.class as usize].push_back(DeferredCommand {
             reply_seq,
+            command,
             request,
             resp3,
             refusal: None,
@@ -262,6 +265,16 @@ impl ReplyOrder {
             awaited_ends,
             previous_seq_in_slot: deferred.latest_seq_by_slot.insert(slot, reply_seq),
         });
+    }
+
+    /// Lets `edit` replace the request or the refusal of each deferred command.
+    pub(crate) fn edit_deferred(&mut self, mut edit: impl FnMut(&mut DeferredCommand)) {
+        let Some(deferred) = &mut self.dependencies.deferred else { return };
+        for command in deferred.queues.iter_mut().flatten() {
+            deferred.bytes -= memory_bytes(&command.request);
+            edit(command);
+            deferred.bytes += memory_bytes(&command.request);
+        }
     }
 
     /// Takes the request of the last pending reply, if that is a deferred deletion. The caller must

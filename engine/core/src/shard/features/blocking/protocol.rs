@@ -30,8 +30,9 @@ use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult, cause
 use crate::shard::protocol::fields::TakeMode;
 use crate::shard::protocol::step::StepAnswer;
 use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::quiescence;
 use crate::shard::runtime::task::{OnDisconnect, Task};
-use crate::shard::runtime::task_runner::with_shard;
+use crate::shard::runtime::task_runner::{with_clients, with_shard};
 use crate::shard::runtime::{call, task, wait};
 use crate::shard::transport::ConnectionId;
 use crate::simulation::Path;
@@ -40,15 +41,8 @@ use crate::simulation::Path;
 pub(super) fn task(mut call: BlockingCall, runs_tried: usize) -> Task {
     Task::new(OnDisconnect::Continue, async move {
         block(&mut call, runs_tried).await;
-        with_messaging(|messaging, shard| {
-            for run in &call.runs {
-                if let WaitState::Sent(id) | WaitState::Woken(id) = run.wait {
-                    shard.cancel(id);
-                }
-            }
-            shard.cancel(call.previous_wait);
-            messaging.blocked.remove(shard, call.index);
-        });
+        waits::cancel_all(&mut call);
+        with_messaging(|messaging, shard| messaging.blocked.remove(shard, call.index));
         Ok(Vec::new())
     })
 }
@@ -61,6 +55,7 @@ async fn block(call: &mut BlockingCall, runs_tried: usize) {
     call.resolve_last_ids();
     // All were empty. A WAIT at each slot's leader reports when a key has elements.
     loop {
+        quiescence::end_command();
         until_user_is_confirmed(call).await;
         if reply_if_ended(call) {
             return;
@@ -68,6 +63,11 @@ async fn block(call: &mut BlockingCall, runs_tried: usize) {
         // A WAIT is lost with its leader. After a failover it is sent to the new one.
         waits::read_answers(call);
         if let Some(runs) = call.runs_after_wake_up() {
+            if is_client_paused(call) {
+                Box::pin(until_unpaused(call)).await;
+                continue;
+            }
+            quiescence::begin_command();
             // A take may still find nothing, and then its run needs a new WAIT.
             Box::pin(take_in_order(call, runs)).await;
         } else {
@@ -100,8 +100,13 @@ async fn take_in_order(call: &mut BlockingCall, runs: Vec<usize>) {
 }
 
 pub(super) fn may_take(call: &BlockingCall) -> bool {
-    let is_refused = |io: &ShardIo<'_>| io.env.context.read_only_error_for(call.command).is_some();
-    client(call).is_some() && !with_shard(|shard| is_paused(shard, call) || is_refused(shard))
+    let Some(client) = client(call) else { return false };
+    with_shard(|shard| {
+        let user = shard.connections.get(client).and_then(|it| it.session.login.user.as_ref());
+        user.is_none_or(|user| user.allows(call.command, &call.args()))
+            && !is_paused(shard, call)
+            && shard.env.context.read_only_error_for(call.command).is_none()
+    })
 }
 
 /// Tries to pop or read the keys of one run, and replies if that ends the command. Closes its
@@ -456,6 +461,20 @@ fn end_of_wait(io: &ShardIo<'_>, call: &BlockingCall, client: ConnectionId) -> O
 /// A node that is about to stop starts no pop, because it may be unable to undo it.
 fn is_paused(io: &ShardIo<'_>, call: &BlockingCall) -> bool {
     call.pops() && io.env.context.pops_paused_at.is_some()
+}
+
+/// Whether CLIENT PAUSE holds the command. Clients of other nodes may still push.
+fn is_client_paused(call: &BlockingCall) -> bool {
+    let pause = with_clients(|clients, _, _| clients.backpressure.requested_pause());
+    pause.is_some_and(|pause| pause.covers(call.command.is_write()))
+}
+
+/// Waits for the end of CLIENT PAUSE without a WAIT, so that other clients get the elements.
+async fn until_unpaused(call: &mut BlockingCall) {
+    waits::cancel_all(call);
+    while is_client_paused(call) && !reply_if_ended(call) {
+        wait::until_woken(wait::retry_time(task::now().moment)).await;
+    }
 }
 
 /// Waits while the node has no lease on its users, since the client's user may be deleted.

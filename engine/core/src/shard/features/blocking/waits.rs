@@ -105,6 +105,20 @@ pub(super) fn end_for_take(call: &mut BlockingCall, run: usize) -> u64 {
     id
 }
 
+/// Cancels all WAITs of the command, and makes new ones due.
+pub(super) fn cancel_all(call: &mut BlockingCall) {
+    with_shard(|shard| {
+        for run in &mut call.runs {
+            if let WaitState::Sent(id) | WaitState::Woken(id) = run.wait {
+                shard.cancel(id);
+            }
+            run.wait = WaitState::DUE;
+        }
+        shard.cancel(std::mem::take(&mut call.previous_wait));
+    });
+    call.shared_waits.clear();
+}
+
 /// Ends the WAIT of a run whose leader does not answer, and delays the next one.
 pub(super) fn on_unreachable(call: &mut BlockingCall, run: usize) {
     let (id, lost) = (end_for_take(call, run), WaitState::NotSent(retry_time(task::now().moment)));

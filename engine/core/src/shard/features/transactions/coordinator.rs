@@ -10,6 +10,7 @@
 //! | [`queues`] | the submitted transactions that wait or run in this shard |
 //! | [`pipelined`] | the batches of one connection |
 //! | [`passes`] | runs scripts on guessed replies, so that their calls share rounds |
+//! | [`permission`] | checks that no administrator has stopped the client meanwhile |
 //! | [`commands`] | splits a command or a script into commands on single slots |
 //! | [`empty_keys`] | spares a pop or a read of many streams the locks of its empty keys |
 //! | [`executed`] | the replies and the Pub/Sub messages of an attempt |
@@ -27,6 +28,7 @@ pub(crate) mod forwarded;
 mod group_commit;
 pub(super) mod on_copies;
 mod passes;
+mod permission;
 pub(super) mod pipelined;
 pub(crate) mod queues;
 pub(crate) mod resolution;
@@ -63,6 +65,7 @@ use super::queue::{QueuedCommand, WatchedKey, exec_task};
 use crate::shard::features::keyspace::sweep::SweepSettings;
 use crate::shard::features::messaging::with_messaging;
 use crate::shard::features::scripts::libraries::with_libraries;
+use crate::shard::features::users::authority::Authority;
 use crate::shard::mesh::work::PeerWrite;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult, into_reply};
@@ -70,6 +73,7 @@ use crate::shard::protocol::step::{AttemptIds, ReplyFormat, RunMode, Step, StepA
 use crate::shard::runtime::task::{OnDisconnect, Task};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
+use crate::shard::transport::ConnectionId;
 use crate::stats::gauge::Gauge;
 use crate::stats::transactions::TransactionGauges;
 use attempt::{Attempt, AttemptError};
@@ -77,6 +81,7 @@ use commands::Call;
 use empty_keys::EmptyKeys;
 use executed::Executed;
 use passes::{Passes, can_guess};
+use permission::is_write_for_pause;
 use time::TimeChoice;
 
 /// How long a transaction is repeated while a slot has no leader. A failover takes less.
@@ -119,6 +124,9 @@ pub(crate) struct Coordinator {
     /// The client's reply waits until every slot has applied the writes. Locks hide the old values
     /// from commands, but not from the client's own cache or from the key counts of INFO.
     pub(crate) awaits_apply: bool,
+    pub(crate) client: ConnectionId,
+    /// The login under which the commands were admitted. Without it, they are not checked again.
+    pub(crate) authority: Option<Authority>,
     /// Set if another node has forwarded the transaction.
     pub(crate) forwarded: Option<forwarded::Deadlines>,
 }
@@ -243,25 +251,39 @@ impl Coordinator {
         })
     }
 
-    /// Makes attempts until one commits, and returns the reply of each command.
+    /// Returns the reply of each command.
     async fn execute(
         &self,
         program: &Program<'_>,
-        mut earlier: EarlierAttempts,
+        earlier: EarlierAttempts,
     ) -> Result<Vec<Vec<u8>>, Failure> {
+        match self.make_attempts(program, earlier).await? {
+            Some(replies) => Ok(replies),
+            None => Box::pin(self.execute_with_new_permissions(program)).await,
+        }
+    }
+
+    /// Makes attempts until one commits. `None` if the client's permissions have changed before.
+    async fn make_attempts(
+        &self,
+        program: &Program<'_>,
+        mut earlier: EarlierAttempts,
+    ) -> Result<Option<Vec<Vec<u8>>>, Failure> {
         let (mut started_at, mut time) = (task::now().moment, TimeChoice::NOW);
         loop {
+            let Some(waited) = self.await_permission(program).await? else { return Ok(None) };
+            started_at = started_at + waited;
             let copies = match plan_attempt(self, program, &earlier) {
                 AttemptPlan::InOneSlot(slot) => {
                     if let Some(replies) = self.try_in_slot(slot, program).await? {
-                        return Ok(replies);
+                        return Ok(Some(replies));
                     }
                     (earlier.has_left_slot, started_at) = (true, task::now().moment);
                     continue;
                 }
                 AttemptPlan::AtLeader(slot) => {
                     if let Some(result) = self.submit(slot, program).await {
-                        return result;
+                        return result.map(Some);
                     }
                     earlier.must_run_alone = true;
                     earlier.submission_count += 1;
@@ -279,7 +301,7 @@ impl Coordinator {
             let error = match result {
                 Ok(executed) => {
                     self.count_outcome(&self.gauges.committed);
-                    return self.publish_and_finish(attempt, executed).await;
+                    return self.publish_and_finish(attempt, executed).await.map(Some);
                 }
                 Err(error) => error,
             };
@@ -307,6 +329,7 @@ impl Coordinator {
                     time = next;
                     attempt.abort().await;
                 }
+                AttemptError::Forbidden => attempt.abort().await,
                 AttemptError::Early(moment) => {
                     attempt.abort().await;
                     wait::until(moment).await;
@@ -357,6 +380,7 @@ impl Coordinator {
         slot: Slot,
         program: &Program<'_>,
     ) -> Result<Option<Vec<Vec<u8>>>, Failure> {
+        self.begin_command();
         let reply = call::slot(Step::try_in_slot(&program.request(slot), self.resp3)).await?;
         match StepAnswer::in_place_of(&reply) {
             Some(_) => Ok(None),
@@ -438,6 +462,7 @@ impl Coordinator {
         if let Some(keys) = &empty_keys {
             Box::pin(keys.confirm()).await?;
         }
+        self.await_lease().await;
         attempt.confirm_time(!earlier.has_awaited_clock).await?;
         if !executed.messages.is_empty() && all_support(ORDERED_MESSAGES) {
             executed.leaderships = Some(attempt.keep_locks_until_published().await?);
@@ -459,6 +484,7 @@ impl Coordinator {
             attempt.commit_deadline = Some(deadlines.commit);
             call::set_deadline(attempt.commit_deadline);
         }
+        self.confirm_permission(|| is_write_for_pause(program))?;
         attempt.commit().await?;
         Ok(executed)
     }

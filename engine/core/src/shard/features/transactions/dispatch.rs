@@ -13,7 +13,7 @@ use super::exec::QueueIndexAndReply;
 use super::pipeline;
 use super::queue::{QueuedCommand, WatchedKey};
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
-use crate::shard::clients::session::ListenerKind;
+use crate::shard::clients::session::{ListenerKind, Session};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::keyspace::gather::{self, can_page, too_large};
@@ -107,8 +107,10 @@ pub(crate) fn known_reply(known: &[QueueIndexAndReply], position: usize) -> Opti
 
 /// Builds the coordinator for one transaction of `client`, without starting it.
 pub(crate) fn coordinator(io: &mut ShardIo<'_>, client: ConnectionId) -> Coordinator {
-    let caller = io.connections.get(client).map(|it| it.session.script_caller());
-    coordinator_as(io, client, caller.unwrap_or_default())
+    let session = io.connections.session(client);
+    let caller = session.as_ref().map(|session| session.script_caller()).unwrap_or_default();
+    let authority = session.filter(|session| !session.login.is_loader).map(Session::authority);
+    Coordinator { authority, ..coordinator_as(io, client, caller) }
 }
 
 /// As [`coordinator`], with scripts that have the permissions of `caller`.
@@ -135,6 +137,8 @@ pub(super) fn coordinator_as(
         resp3: session.is_some_and(|session| session.resp3),
         tracks_reads: session.is_some_and(|session| session.tracks_reads()),
         awaits_apply: session.is_some_and(|session| session.pushes.is_some()),
+        client,
+        authority: None,
         forwarded: None,
     }
 }
@@ -184,7 +188,8 @@ pub(crate) fn gather_task(
             QueuedCommand { command, slot: None, encoded_resp, database, precomputed_reply };
         let coordinator = with_shard(|shard| {
             let client = shard.tasks().running.0;
-            Box::new(coordinator(shard, client))
+            // The client's permissions may have changed since the command has begun.
+            Box::new(Coordinator { authority: None, ..coordinator(shard, client) })
         });
         Box::pin(coordinator.execute_command(queued)).await
     })

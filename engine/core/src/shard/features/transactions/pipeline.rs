@@ -16,6 +16,7 @@ use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
 use crate::shard::clients::session::Session;
 use crate::shard::context::Context;
+use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::protocol::failure::ReplyResult;
 use crate::shard::protocol::with_args;
 use crate::shard::runtime::io::ShardIo;
@@ -26,6 +27,8 @@ use crate::shard::transport::ConnectionId;
 pub(super) struct PipelinedMember {
     pub(super) member: Member,
     reply_to: ReplyTo,
+    /// The generation of the users against which it was last checked.
+    pub(super) generation: u64,
 }
 
 impl PipelinedMember {
@@ -40,8 +43,9 @@ impl PipelinedMember {
 }
 
 /// The members that wait for a connection's task. It exists until all members are answered.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct PipelineBatch {
+    pub(crate) task: TaskId,
     members: Vec<PipelinedMember>,
     bytes: usize,
     /// The only slot of the latest member.
@@ -144,12 +148,13 @@ fn add(io: &mut ShardIo<'_>, connection_id: ConnectionId, member: Member) {
     let Some(session) = table.get_mut(connection_id).map(|it| &mut *it.session) else { return };
     let reply_seq = session.reserve_reply(&mut io.env.context, ReplyState::Waiting, None);
     let batch = session.batch.get_or_insert_with(|| {
-        task_queue.spawn_task(pipelined::task(connection_id), session.resp3);
-        Box::default()
+        let task = task_queue.spawn_task(pipelined::task(connection_id), session.resp3);
+        Box::new(PipelineBatch { task, members: Vec::new(), bytes: 0, last_slot: None })
     });
     (batch.bytes, batch.last_slot) = (batch.bytes + member.bytes(), member.slot());
     let reply_to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
     let memory_bytes = member.memory_bytes();
-    batch.members.push(PipelinedMember { member, reply_to });
+    let generation = io.env.context.users.generation;
+    batch.members.push(PipelinedMember { member, reply_to, generation });
     io.connections.add_partial_result_bytes(connection_id, memory_bytes);
 }

@@ -9,6 +9,7 @@ use piccolo_command::spec::{Flags, Group};
 use piccolo_command::{Command, Place, SessionCommand, glob, secrets};
 use piccolo_resp::{Args, Span};
 use piccolo_schema::features::RELEASE_0_6;
+use piccolo_schema::time::Moment;
 
 use crate::shard::clients::client_list::own_client_list_line;
 use crate::shard::clients::dispatch::Invocation;
@@ -17,6 +18,9 @@ use crate::shard::context::Context;
 use crate::shard::features::transactions::queue::WatchList;
 use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::encode_command;
+
+pub(crate) const UNCONFIRMED_USERS_ERROR: &str = "CLUSTERDOWN this node cannot confirm its users \
+    with a majority of the members. Nothing was changed; see `piccolo status`.";
 
 /// The state of a command that waits for the lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -203,19 +207,24 @@ pub(crate) fn restricted_command(
         .then(|| encode_command(&call.args.iter().chain([option.as_bytes()]).collect::<Vec<_>>()))
 }
 
+impl Context {
+    /// Whether a command that has waited for the lease `since` then may wait longer.
+    pub(crate) fn may_await_users(&self, since: Moment) -> bool {
+        self.now.moment.since(since) < self.users.wait_max.unwrap_or(DEADLINE)
+            && self.shutdown_began_at.is_none()
+    }
+}
+
 /// Pauses a client until the node has the lease, unless the client has waited too long. The
 /// commands of a pipeline share one timeout.
 pub(crate) fn hold_for_lease(context: &Context, session: &mut Session, has_next: bool) -> Hold {
-    let waited =
-        context.now.moment.since(*session.login.held_since.get_or_insert(context.now.moment));
-    if waited < context.users.wait_max.unwrap_or(DEADLINE) && context.shutdown_began_at.is_none() {
+    if context.may_await_users(*session.login.held_since.get_or_insert(context.now.moment)) {
         session.pause = Pause::UntilUnpaused;
         return Hold::Waiting;
     }
     session.login.held_since.take_if(|_| !has_next);
     Hold::TimedOut(if context.users.has_members {
-        "CLUSTERDOWN this node cannot confirm its users with a majority of the members. Nothing \
-         was changed; see `piccolo status`."
+        UNCONFIRMED_USERS_ERROR
     } else {
         "CLUSTERDOWN this node has not joined a cluster yet, or waits for members after an outage. \
          Nothing was changed; see `piccolo status`."

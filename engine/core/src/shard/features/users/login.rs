@@ -1,6 +1,7 @@
 //! Authentication: by a password, by a client certificate, or as a default user that needs neither.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use piccolo_command::acl::audit::Actor;
 use piccolo_command::acl::{DEFAULT_USER, Denial, DenialReason, Sha256, User};
@@ -51,6 +52,8 @@ pub(crate) struct Login {
     pub(super) held_since: Option<Moment>,
     /// The node itself loads keys over this connection, which no user's rules restrict.
     pub(crate) is_loader: bool,
+    /// Shared with the client's transactions, which may outlive the connection.
+    pub(super) is_killed: Option<Arc<AtomicBool>>,
 }
 
 impl Login {

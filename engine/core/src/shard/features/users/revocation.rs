@@ -6,12 +6,14 @@ use std::time::Duration;
 use piccolo_command::acl::{DEFAULT_USER, Passwords, Sha256, User};
 use piccolo_command::pubsub::TopicKind;
 
+use super::authority::have_same_permissions;
 use crate::shard::clients::Clients;
 use crate::shard::clients::backpressure::resume_paused_clients;
 use crate::shard::clients::session::Session;
 use crate::shard::context::Context;
 use crate::shard::context::users::UserView;
 use crate::shard::env::ShardEnv;
+use crate::shard::runtime::quiescence::Awaited;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
@@ -46,7 +48,7 @@ impl Clients {
         env.context.adopt_locator();
         let was_password_unused = is_node_password_unused(&env.context);
         let view = &mut env.context.users;
-        let old_table = view.table.clone();
+        let (old_table, has_kept_lease) = (view.table.clone(), view.is_confirmed && is_confirmed);
         (view.table, view.has_members) =
             view.shared.with_replica(|replica| (replica.table.clone(), replica.has_members()));
         if is_confirmed {
@@ -55,12 +57,12 @@ impl Clients {
             self.messaging.pushes_held_until = Some(env.context.now.moment + PUSH_HOLD_MAX);
         }
         (view.generation, view.is_confirmed, view.is_active) = (generation, is_confirmed, true);
-        if !Arc::ptr_eq(&old_table, &view.table) {
+        let is_new_table = !Arc::ptr_eq(&old_table, &view.table);
+        if is_new_table {
             forget_former_cluster_password(&mut env.context);
         }
-        let view = &env.context.users;
         let mut revoked: Vec<ConnectionId> = self.connections.iter().map(|it| it.id).collect();
-        revoked.retain(|id| self.connections.session(*id).is_some_and(|it| !update(it, view)));
+        revoked.retain(|client| !self.update_client(&env.context, *client));
         env.context.update_skips_checks();
         let (messaging, mut io) = self.messaging_with_io(slots, env);
         revoked.extend(messaging.check_permissions(&mut io));
@@ -71,10 +73,25 @@ impl Clients {
                 self.disconnect(env, client);
             }
         }
+        if is_new_table && !has_kept_lease {
+            self.refuse_earlier_commands();
+        }
         resume_paused_clients(&mut self.connections);
         if env.context.index == 0 && !was_password_unused && is_node_password_unused(&env.context) {
             env.context.warn(UNUSED_PASSWORD_WARNING.to_owned());
         }
+    }
+
+    /// Applies the current rules to a client and its commands. Returns false if it must be closed.
+    fn update_client(&mut self, context: &Context, client: ConnectionId) -> bool {
+        let Some(session) = self.connections.session(client) else { return true };
+        let old_user = session.login.user.clone();
+        let may_stay = update(session, &context.users);
+        if may_stay && !have_same_permissions(old_user.as_ref(), session.login.user.as_ref()) {
+            session.check_deferred_commands(context);
+            self.add_earlier_commands(client, Awaited::All, context.now.moment);
+        }
+        may_stay
     }
 
     /// The periodic work while the node has no lease: lets held commands time out, and disconnects

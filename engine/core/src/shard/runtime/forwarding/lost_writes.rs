@@ -33,6 +33,14 @@ impl PendingRequest {
         self.head.kind == Kind::Cancellation
     }
 
+    /// Whether it has a client's command, or a part of one, that no lock precedes. The tasks of
+    /// pipelines send steps, and the other tasks without a client do the node's own work.
+    #[cold]
+    pub(super) fn starts_command(&self) -> bool {
+        (self.head.kind == Kind::Step || !self.reply_to.connection_id.is_internal())
+            && SlotWorkRequest { head: self.head, body: &self.body }.uses_unlocked_keys()
+    }
+
     fn may_start_after_a_read(&self) -> bool {
         self.write
             && self.incoming_reply.is_none()

@@ -129,7 +129,7 @@ fn defer(
     } else {
         Effect::Other
     };
-    session.replies.defer_last(pipelining, request, session.resp3, effect, deadlines);
+    session.replies.defer_last(call.command, pipelining, request, session.resp3, effect, deadlines);
     if let Some(pending) = session.replies.pending(reply_seq).filter(|_| deletion.is_some()) {
         pending.answers_previous_command = true;
         if session.replies.mark_deferred_due() {

@@ -13,12 +13,8 @@ use piccolo_schema::time::Moment;
 
 use super::table::PendingTable;
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::mesh::work::{DEADLINE, SlotRequestHeader};
+use crate::shard::mesh::work::{DEADLINE, SlotRequestHeader, extra_timeout};
 use crate::shard::replicas::routes::Destination;
-
-/// A request's timeout grows by one millisecond per this many bytes. A 64 MiB value goes to the
-/// leader and to each replica, which takes a second on an idle two-core machine.
-const BYTES_PER_EXTRA_TIMEOUT_MILLISECOND: usize = 8 << 10;
 
 /// Delay before a parked request is retried.
 pub(super) const PARKED_RETRY_DELAY: Duration = Duration::from_millis(5);
@@ -129,7 +125,7 @@ impl RequestTimeout {
     /// The deadline for a command of `bytes` that is sent at `now`.
     #[inline]
     pub(super) fn deadline(self, now: Moment, bytes: usize) -> Moment {
-        now + (self.0 + Duration::from_millis((bytes / BYTES_PER_EXTRA_TIMEOUT_MILLISECOND) as u64))
+        now + (self.0 + extra_timeout(bytes))
     }
 }
 
@@ -255,6 +251,10 @@ impl Requests {
 
     pub(super) fn remove(&mut self, id: u64) -> Option<PendingRequest> {
         self.table.remove(id).inspect(|request| self.bytes -= request.body.len())
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &PendingRequest> {
+        self.table.iter().map(|(_, request)| request)
     }
 
     /// The ids of the matching requests, oldest first.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use piccolo_command::acl::User;
 use piccolo_schema::features::TRANSACTION_BATCHES;
 use piccolo_schema::key_slot::slot_of;
 
@@ -284,11 +283,11 @@ fn each_member_has_the_permissions_of_its_client() {
     let [batched, alone] = [0, TRANSACTION_BATCHES].map(|lacking| {
         let mut cluster = cluster();
         cluster.disable_feature(lacking);
+        let users = &cluster.shard(C).env.context.users.shared;
+        users.load_at_startup(b"user app on nopass ~[kabc] +@all -del").unwrap();
         let client = cluster.client(C);
-        let connections = &mut cluster.shard(C).clients.connections;
-        let only_client = connections.table.iter().next().unwrap().id;
-        let session = connections.session(only_client).unwrap();
-        session.login.user = Some(User::decode(b"app on ~[kabc] +@all -del").unwrap().into());
+        assert_eq!(run(&mut cluster, C, "ACL USERS"), "*2 $3 app $7 default");
+        send(&mut cluster, client, "AUTH app any");
         send(&mut cluster, client, &lines);
         settle(&mut cluster);
         let sequence_count = gauges(&mut cluster, C).sequences.batches.get();

@@ -61,6 +61,8 @@ pub(super) enum AttemptError {
     BlockedClient,
     /// A member's run cannot go on in this pass. It ends no attempt.
     Interrupted,
+    /// The client was closed or paused, or its permissions are not those of its command any more.
+    Forbidden,
     /// Another attempt would fail too.
     Refused(Failure),
     /// The attempt may have committed.

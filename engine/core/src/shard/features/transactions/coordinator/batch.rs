@@ -144,6 +144,7 @@ impl Coordinator {
             return Err(AttemptError::Lost);
         }
         confirm_awaited(&batch.origins)?;
+        self.confirm_permission(|| batch.members.iter().any(|member| member.writes()))?;
         attempt.commit().await?;
         Ok(executed)
     }

@@ -10,6 +10,7 @@ use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::Slot;
 
 use super::batch::{Batch, Outcome};
+use super::permission::{check_again, is_write_for_pause};
 use super::{Coordinator, Program, all_support};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::session::Pause;
@@ -24,6 +25,7 @@ use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, ReplyResult, cause_of};
 use crate::shard::protocol::step::{Condition, SequencePosition, Step, StepAnswer};
 use crate::shard::runtime::io::ShardIo;
+use crate::shard::runtime::quiescence;
 use crate::shard::runtime::task::{OnDisconnect, Task};
 use crate::shard::runtime::task_runner::{with_clients, with_shard};
 use crate::shard::runtime::{call, task, wait};
@@ -43,15 +45,6 @@ pub(in crate::shard::features::transactions) fn task(client: ConnectionId) -> Ta
         while runner.run_next().await.is_some() {}
         Ok(Vec::new())
     })
-}
-
-/// A pause of writes spares the scripts that declare `no-writes`.
-fn is_write_for_pause(member: &Member) -> bool {
-    let Some(script) = member.script().filter(|_| member.writes()) else { return member.writes() };
-    with_shard(|shard| {
-        let (scripts, now) = (&shard.slots.scripts, shard.now());
-        script.with_args(|args| scripts.declares_no_writes(script.command, args.get(1), true, now))
-    }) != Ok(true)
 }
 
 /// Such a call works only in one slot, so the script must be tried there.
@@ -78,6 +71,7 @@ struct Runner {
 impl Runner {
     /// Runs some of the first members. `None` if none is left, or the client was killed.
     async fn run_next(&mut self) -> Option<()> {
+        quiescence::end_command();
         if self.members.is_empty()
             && self.connection_is(|it| it.session.pause == Pause::No && it.inbox.len() > 0)
         {
@@ -89,9 +83,12 @@ impl Runner {
         if is_refilled {
             self.mark_leaving_scripts(|it| coordinator.hot_slot_of_script(it).is_some());
         }
-        let writes = || self.members.iter().any(|it| is_write_for_pause(&it.member));
+        with_shard(|shard| self.check_members_again(shard, &coordinator));
+        let writes = || self.members.iter().any(|it| is_write_for_pause(&Program::of(&it.member)));
         let pause = with_clients(|clients, _, _| clients.backpressure.pause);
-        if let Some(pause) = pause.filter(|it| it.covers(writes())) {
+        if self.members.is_empty() {
+            // All were refused.
+        } else if let Some(pause) = pause.filter(|it| it.covers(writes())) {
             wait::until_woken(pause.until().min(wait::retry_time(task::now().moment))).await;
         } else if self.connection_is(|it| it.outbox.is_full()) {
             wait::until_retry().await;
@@ -122,6 +119,22 @@ impl Runner {
             self.failed_slots.clear();
         }
         Some(coordinator(shard, self.client))
+    }
+
+    /// Checks the members that were admitted under earlier users, and refuses the forbidden ones.
+    fn check_members_again(&mut self, shard: &mut ShardIo<'_>, coordinator: &Coordinator) {
+        let generation = shard.env.context.users.generation;
+        let Some(authority) = &coordinator.authority else { return };
+        self.members.retain_mut(|it| {
+            if std::mem::replace(&mut it.generation, generation) == generation {
+                return true;
+            }
+            let checked = check_again(shard, authority, self.client, &Program::of(&it.member));
+            checked
+                .map(|commands| it.member.commands = commands)
+                .map_err(|refusal| it.answer(shard, &Err(refusal)))
+                .is_ok()
+        });
     }
 
     /// They may announce the result of the member that has failed, and could each time out in turn.
@@ -262,6 +275,7 @@ impl Runner {
         mut result_of: impl FnMut(&Program<'_>, ReplyResult) -> Option<ReplyResult>,
     ) -> usize {
         let (sent, id) = (self.take_first(count), coordinator.ids.next());
+        quiescence::begin_command();
         call::send((0..).zip(&sent).map(|(index, it)| {
             let position = SequencePosition { id, index, count: count as u32 };
             let step = step(&Program::of(&it.member), Condition::InSequence(position));

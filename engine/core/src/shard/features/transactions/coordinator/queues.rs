@@ -25,6 +25,7 @@ use crate::shard::mesh::work::{PeerWrite, Requester, RequestingShard};
 use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
 use crate::shard::protocol::failure::{Cause, Failure, Reason};
 use crate::shard::protocol::step::{Condition, SequencePosition, StepAnswer, Submitted};
+use crate::shard::runtime::quiescence;
 use crate::shard::runtime::task_runner::with_clients;
 
 /// The most transactions that wait for one slot: eight full batches. Without a limit, an overloaded
@@ -270,6 +271,9 @@ pub(crate) fn admit_arrivals(connections: &mut Connections) {
                         connections
                             .task_queue
                             .spawn(move || kill::serve(functions, from, requester));
+                    }
+                    ShardMessage::Quiesce(nodes) => {
+                        connections.task_queue.spawn(move || quiescence::serve(nodes, requester));
                     }
                     _ => env.reply(requester, MALFORMED_REQUEST),
                 }

@@ -224,6 +224,7 @@ impl Coordinator {
         let (scripts, count) = (&self.gauges.submitted_scripts, program.script().is_some().into());
         scripts.add(count);
         let sent_at = task::now().moment;
+        self.begin_command();
         let answer = if let Some(deadlines) = &self.forwarded {
             let request = program.request(slot);
             queue_here(

@@ -46,7 +46,8 @@ impl Submissions {
         requester: Requester,
     ) {
         let SlotRequestHeader { slot, database, source, deadline, .. } = *head;
-        let (origin, resp3, body) = (head.peer_write(requester), format.resp3, body.to_vec());
+        let (origin, resp3, body) =
+            (head.peer_write(body.len(), requester), format.resp3, body.to_vec());
         let arrival = Arrival {
             slot,
             database,
