@@ -555,11 +555,12 @@ stage_simulator() {
   build_simulator
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m tests.tour check
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m unittest tests.tour.test_tools
-  # These four fail unless they reach every path. The first three include local reads.
+  # These five fail unless they reach every path. The first three include local reads.
   "$target/debug/sim" slots --seeds 16
   "$target/debug/sim" messaging --seeds 16
   "$target/debug/sim" transactions --seeds 16
   "$target/debug/sim" cache --seeds 16
+  "$target/debug/sim" administration --seeds 16
   "$target/debug/sim" capacity --seeds 3
   "$target/debug/sim" capacity --local-reads --seeds 1 --from 2
   "$target/debug/sim" pairs --sample 24 --rotation "$rotation"
@@ -615,6 +616,9 @@ stage_messaging_seeds() { simulate messaging 3000; }
 
 stage transaction-seeds full cargo "1000 clusters with transactions across slots (PICCOLO_SEEDS)"
 stage_transaction_seeds() { simulate transactions 1000; }
+
+stage stop-seeds full cargo "1000 clusters whose administrator stops clients (PICCOLO_SEEDS)"
+stage_stop_seeds() { simulate administration 1000; }
 
 stage capacity-seeds full cargo "500 nearly full clusters with zones (PICCOLO_SEEDS)"
 stage_capacity_seeds() { simulate capacity 500; }

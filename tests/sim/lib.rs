@@ -4,6 +4,7 @@
 //! loss, where TCP data is split, and every injected fault, so a failure can be replayed exactly.
 #![forbid(unsafe_code)]
 
+pub mod administration;
 pub mod cache;
 pub mod capacity;
 pub mod checkers;

@@ -1116,6 +1116,32 @@ READ_ONLY = [
            unit("core", "read_only::a_new_leader")),
 ]
 
+QUIESCENCE = SHARD + "runtime/quiescence.rs"
+ADMINISTRATION = simulator(64, "administration")
+
+STOPPED_CLIENTS = [
+    Mutant("an administrator's reply waits for no command", QUIESCENCE,
+           "self.0.entry(command).or_insert(new);", "_ = (command, new);",
+           ADMINISTRATION),
+    Mutant("a commit is not checked again",
+           SHARD + "features/transactions/coordinator/permission.rs",
+           "if self.obstacle(writes).is_some() {", "if self.obstacle(writes).is_some() && false {",
+           unit("core", "stopped_clients::the_transaction_of_a_killed")),
+    Mutant("a pipelined script keeps its old permissions",
+           SHARD + "features/transactions/coordinator/pipelined.rs",
+           "generation) == generation {", "generation) <= generation {", ADMINISTRATION),
+    Mutant("a deferred command keeps its old permissions", SHARD + "features/users/revocation.rs",
+           "session.check_deferred_commands(context);", "", ADMINISTRATION),
+    Mutant("the write of an absent node starts after a change of users", QUIESCENCE,
+           "slots.canceled_writes.cancel_all_except(nodes, started_at, timeout);",
+           "_ = timeout;", ADMINISTRATION),
+    Mutant("a node sends a write again after a change that it has missed", QUIESCENCE,
+           "command.is_refused = true;", "command.is_refused = false;", ADMINISTRATION),
+    Mutant("a paused client pops", SHARD + "features/blocking/protocol.rs",
+           "if is_client_paused(call) {", "if false {",
+           unit("core", "stopped_clients::a_paused_pop")),
+]
+
 # The tour's other exercises use mutants from above: see tests/tour/exercises.py.
 TOUR = [
     Mutant("a reply overtakes a pending one", SHARD + "clients/fast_path.rs",
@@ -1141,5 +1167,5 @@ TOUR = [
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
     *DIFFS, *BATCHES, *PASSES, *PARALLEL_COMMIT, *READ_PERMITS, *UNKNOWN_OUTCOMES, *SPECIAL_PATHS,
-    *CACHE, *CACHE_STATE, *READ_ONLY, *TOUR,
+    *CACHE, *CACHE_STATE, *READ_ONLY, *STOPPED_CLIENTS, *TOUR,
 ]

@@ -22,7 +22,7 @@ use piccolo_sim::paths::PathCounts;
 use piccolo_sim::seeds::{cores, run_seeds};
 use piccolo_sim::table::{Row, row};
 use piccolo_sim::transactions::{self, Kind};
-use piccolo_sim::{cache, capacity, slots};
+use piccolo_sim::{administration, cache, capacity, slots};
 
 /// The allocator of the real node. A simulated cluster allocates constantly.
 #[global_allocator]
@@ -62,6 +62,9 @@ enum Command {
     /// Clusters with `--cache` under overlapping faults: no read may be stale, and only faulty
     /// nodes may lose keys. With `--seeds 1` a violation also prints the log.
     Cache(Cache),
+    /// An administrator deletes, restricts, kills or pauses busy clients during faults: after the
+    /// reply, none of their commands may read or write.
+    Administration(Slots),
 }
 
 #[derive(clap::Args)]
@@ -299,6 +302,9 @@ fn main() -> ExitCode {
         Command::Slots(options) => run_slots(&options),
         Command::Messaging(options) => {
             run_checked("messaging", &options, Path::BLOCKING, messaging::run_seed)
+        }
+        Command::Administration(options) => {
+            run_checked("administration", &options, Path::ADMINISTRATION, administration::run_seed)
         }
         Command::Capacity(options) => {
             run_checked("capacity", &options, Path::CAPACITY, capacity::run_seed)
