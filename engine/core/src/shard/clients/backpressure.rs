@@ -87,8 +87,9 @@ impl Backpressure {
 
     /// Pauses writes for a short time as CLIENT PAUSE does, so that admitted ones wait too.
     pub(crate) fn pause_for_final_save(&mut self, context: &Context) {
-        if self.pause.is_none() {
-            self.pause(context.now.moment + FINAL_SAVE_CHECK_INTERVAL, false);
+        if self.requested_pause().is_none() {
+            let until = context.now.moment + FINAL_SAVE_CHECK_INTERVAL;
+            self.pause(PauseTimes { until, held_until: Moment(0) }, false);
         }
     }
 
