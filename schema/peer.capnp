@@ -131,7 +131,19 @@ struct ShardMessage {
     popHolders @37 :List(Id); # an answer: the absent members that may hold popped elements (bit 59)
     quiesce @38 :List(Id);   # wait for earlier commands; cancel other nodes' writes (bit 59)
     quiesced @39 :Bool;      # the answer: whether those commands have ended in time
+    missedMessages :group {  # subscribers may have missed messages (feature bit 59)
+      channels @40 :List(ChannelName);
+      ageMicros @41 :UInt64; # a subscriber that is younger is owed none of them
+    }
+    missedEvents @42 :UInt64; # the same age, for keyspace notifications (feature bit 59)
   }
+}
+
+# A Pub/Sub channel, or all channels with a prefix.
+struct ChannelName {
+  name @0 :Data;
+  isPrefix @1 :Bool;
+  isShardChannel @2 :Bool;
 }
 
 # About the copy of libraries and scripts on each node of a cache (docs/internals/cache-state.md).
@@ -403,6 +415,7 @@ struct CommitStep {
       offset @14 :UInt64;  # the length of the earlier pages' records
       records @15 :Data;   # without keys; empty after the last page
     }
+    keepLocks @16 :List(ChannelName); # the channels of the attempt's messages (feature bit 59)
   }
 }
 

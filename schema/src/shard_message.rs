@@ -7,6 +7,8 @@ mod blocked_clients;
 #[doc(hidden)]
 pub mod cache;
 #[doc(hidden)]
+pub mod channel_name;
+#[doc(hidden)]
 pub mod code;
 mod commit_step;
 mod permits;
@@ -15,6 +17,8 @@ pub mod shard_sweep;
 mod slot_query;
 mod transfer;
 mod watched_keys;
+
+use std::time::Duration;
 
 use capnp::message::{Builder, HeapAllocator, Reader, ReaderOptions};
 use capnp::serialize::{self, BufferSegments};
@@ -25,6 +29,7 @@ use crate::ids::{Era, NodeId, Slot};
 use crate::peer_capnp::shard_message as wire;
 pub use blocked_clients::BlockedClients;
 use cache::{CacheReport, LostSlots, read_nodes, write_nodes};
+use channel_name::ChannelName;
 use code::CodeMessage;
 #[doc(hidden)]
 pub use commit_step::ValuePage;
@@ -131,6 +136,17 @@ pub enum ShardMessage {
     /// the shard has another setting, or unfinished writes.
     #[doc(hidden)]
     MarkedSlots(Option<Vec<u8>>),
+    /// The receiver's subscribers may have missed messages. It is answered like `MISSED`.
+    #[doc(hidden)]
+    MissedMessages {
+        /// The channels of the messages.
+        channels: Vec<ChannelName>,
+        /// A subscriber that is younger is owed none of them.
+        age: Duration,
+    },
+    /// As `MissedMessages`, for keyspace notifications of this age.
+    #[doc(hidden)]
+    MissedEvents(Duration),
     /// Another answer to `CheckReadOnly`: those absent members that may hold elements which were
     /// popped in the shard's slots.
     #[doc(hidden)]
@@ -182,7 +198,12 @@ impl ShardMessage {
             | Self::CheckReadOnly { .. }
             | Self::MarkedSlots(_)
             | Self::LostSlots(_) => RELEASE_0_6,
-            Self::PopHolders(_) | Self::Quiesce(_) | Self::Quiesced(_) => RELEASE_0_7,
+            Self::PopHolders(_)
+            | Self::Quiesce(_)
+            | Self::Quiesced(_)
+            | Self::CommitStep(_, CommitStep::KeepLocks(_))
+            | Self::MissedMessages { .. }
+            | Self::MissedEvents(_) => RELEASE_0_7,
             Self::CommitStep(..) => PARALLEL_COMMIT,
         }
     }
@@ -220,6 +241,8 @@ impl ShardMessage {
             | Self::Code(_)
             | Self::Quiesce(_)
             | Self::Quiesced(_)
+            | Self::MissedMessages { .. }
+            | Self::MissedEvents(_)
             | Self::LocksRenewed => false,
             Self::Transfer(transfer) => matches!(transfer, Transfer::Write { .. }),
             Self::CommitStep(_, step) => {
@@ -274,6 +297,12 @@ impl ShardMessage {
             Self::Quiesced(has_ended) => root.set_quiesced(*has_ended),
             Self::MarkedSlots(Some(slots)) => root.set_marked_slots(slots),
             Self::MarkedSlots(None) => root.set_not_read_only(()),
+            Self::MissedMessages { channels, age } => {
+                let mut missed = root.init_missed_messages();
+                missed.set_age_micros(age.as_micros() as u64);
+                channel_name::write(channels, missed.init_channels(channels.len() as u32));
+            }
+            Self::MissedEvents(age) => root.set_missed_events(age.as_micros() as u64),
             Self::Swept(swept) => swept.write(root.init_swept()),
             Self::WatchedKeys(keys) => keys.write(root.init_watched_keys()),
             Self::KillScripts { functions } => root.set_kill_scripts(*functions),
@@ -331,6 +360,11 @@ impl ShardMessage {
             wire::Quiesced(has_ended) => Self::Quiesced(has_ended),
             wire::MarkedSlots(slots) => Self::MarkedSlots(Some(slots.ok()?.to_vec())),
             wire::NotReadOnly(()) => Self::MarkedSlots(None),
+            wire::MissedMessages(it) => Self::MissedMessages {
+                channels: channel_name::read(it.get_channels().ok()?)?,
+                age: Duration::from_micros(it.get_age_micros()),
+            },
+            wire::MissedEvents(micros) => Self::MissedEvents(Duration::from_micros(micros)),
             wire::Swept(it) => Self::Swept(SweptSlots::read(it.ok()?)?),
             wire::WatchedKeys(it) => Self::WatchedKeys(WatchedKeys::read(it.ok()?)?),
             wire::KillScripts(functions) => Self::KillScripts { functions },
@@ -386,7 +420,13 @@ mod tests {
         let list =
             std::sync::Arc::new(cache::ActiveList { number: 3, nodes: [(NodeId(1), 2)].into() });
         let ballot = |round| cache::Ballot { round, proposer: NodeId(u128::MAX) };
+        let channel =
+            |is_prefix| ChannelName { name: vec![1], is_prefix, is_shard_channel: !is_prefix };
+        let (channels, age) = (vec![channel(true), channel(false)], Duration::from_micros(9));
         for message in [
+            ShardMessage::CommitStep([1; 26], CommitStep::KeepLocks(channels.clone())),
+            ShardMessage::MissedMessages { channels, age },
+            ShardMessage::MissedEvents(age),
             ShardMessage::CommitStep(
                 [1; 26],
                 CommitStep::WritePage(ValuePage {
@@ -408,7 +448,7 @@ mod tests {
                 suspects: vec![NodeId(6)],
                 resigns: true,
                 members_digest: 7,
-                shared_lease: std::time::Duration::from_micros(8),
+                shared_lease: Duration::from_micros(8),
             })),
             ShardMessage::LostSlots(LostSlots { list_number: 3, slots: vec![permit.slot] }),
             ShardMessage::PermitRequest(PermitRequest {

@@ -51,7 +51,8 @@ paths! {
     /// The paths that `sim messaging` must reach.
     BLOCKING:
         PopByPriority, PopBehindClaim, RoundOfPops, RoundWithHold, RoundUndoesPop, RoundGivesUp,
-        PopInBatch, DeferredTake, RepeatedTake, TakeWithoutClient, StreamsInSeveralSlots;
+        PopInBatch, DeferredTake, RepeatedTake, TakeWithoutClient, StreamsInSeveralSlots,
+        LostMessages, SparedSubscriber;
     /// The paths that `sim transactions` must reach.
     TRANSACTIONS:
         ExecOfLibraries, ExecAtOnce, ExecWithCoordinator, ExecPerSlot, PipelineMemberAlone,

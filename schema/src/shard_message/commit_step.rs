@@ -1,6 +1,7 @@
 //! The steps of a parallel commit, and others that run under an attempt's locks.
 //! `docs/internals/two-phase-commit.md` explains the protocol.
 
+use super::channel_name::{self, ChannelName};
 use crate::database::Database;
 use crate::ids::{Era, Slot};
 use crate::peer_capnp::commit_step as wire;
@@ -38,6 +39,9 @@ pub enum CommitStep {
     /// Adds a page to a hidden key, which the commit renames. It is never repeated.
     #[doc(hidden)]
     WritePage(ValuePage),
+    /// Keeps the locks until the attempt has published its messages, which are for these channels.
+    #[doc(hidden)]
+    KeepLocks(Vec<ChannelName>),
 }
 
 /// A page of the new value of a key that the attempt has just deleted.
@@ -75,6 +79,9 @@ impl CommitStep {
             Self::Install => to.set_install(()),
             Self::CheckEra(era) => to.set_check_era(era.0),
             Self::DeleteKeys => to.set_delete_keys(()),
+            Self::KeepLocks(channels) => {
+                channel_name::write(channels, to.init_keep_locks(channels.len() as u32));
+            }
             Self::WritePage(page) => {
                 let mut to = to.init_write_page();
                 to.set_step_count(page.step_count);
@@ -105,6 +112,7 @@ impl CommitStep {
             wire::Install(()) => Self::Install,
             wire::CheckEra(era) => Self::CheckEra(Era(era)),
             wire::DeleteKeys(()) => Self::DeleteKeys,
+            wire::KeepLocks(list) => Self::KeepLocks(channel_name::read(list.ok()?)?),
             wire::WritePage(it) => Self::WritePage(ValuePage {
                 step_count: it.get_step_count(),
                 database: Database::new(it.get_database())?,

@@ -1081,6 +1081,12 @@ CACHE_STATE = [
     Mutant("a crash in a cache loses events silently", SHARD + "features/lost_slots.rs",
            "env.context.settings.event_classes.publishes()", "false",
            operating("cache_state::subscribers_of_keyspace_events")),
+    Mutant("expired locks lose messages silently", SHARD + "features/transactions/leader.rs",
+           "holder.messages = Some(Loss::new(channels, now).into());", "_ = channels;",
+           unit("core", "locks_that_time_out_before_a_message")),
+    Mutant("a second loss spares every subscriber", SHARD + "features/pubsub/losses.rs",
+           "*since > loss.at", "*since >= Moment(0)",
+           unit("core", "locks_that_time_out_before_a_message")),
     Mutant("a restart loses a notice of missed messages", SHARD + "features/messaging.rs",
            "may_lack_notice = has_cache_lease", "may_lack_notice = false",
            operating("cache_state::a_subscriber_is_closed")),
@@ -1144,6 +1150,9 @@ STOPPED_CLIENTS = [
 
 # The tour's other exercises use mutants from above: see tests/tour/exercises.py.
 TOUR = [
+    Mutant("a client that closes inside a command stays", SHARD + "clients/connection.rs",
+           "self.table.get(connection_id)?.eof_received", "false",
+           simulator(16, "transactions")),
     Mutant("a reply overtakes a pending one", SHARD + "clients/fast_path.rs",
            "session.replies.push_ready(bytes);", "outbox.bytes.extend_from_slice(bytes);",
            tour("02-shards")),

@@ -19,7 +19,7 @@ use crate::client::Expected;
 use crate::reply::line;
 
 /// Slots must serve this long after a fault or a healing.
-pub(super) const REACTION_TIME: Duration = Duration::from_secs(10);
+const REACTION_TIME: Duration = Duration::from_secs(10);
 
 /// After that, a healed cluster must be OK within this time, and then idle within the same.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(90);

@@ -10,9 +10,8 @@ use piccolo_schema::time::Moment;
 use piccolo_store::Policy;
 
 use super::load::Load;
-use super::phases::REACTION_TIME;
 use super::plan::{Fault, Setup};
-use super::report::{Kind, Outcome, Phase};
+use super::report::{Kind, Outcome};
 use super::{Condition, SECOND};
 use crate::capacity::used_bytes;
 use crate::cluster::StartMode;
@@ -63,7 +62,7 @@ pub(super) struct Testbed {
     blocked_links: BTreeMap<(usize, usize), Moment>,
     /// When the last round of probes began.
     pub(super) probed_at: Moment,
-    /// A probe has failed before the cluster had its time to react.
+    /// A probe was the first large packet on its link, and has failed for that reason.
     pub(super) must_probe_again: bool,
     next_tick: Moment,
     journaled_lines: usize,
@@ -326,23 +325,11 @@ impl Testbed {
         self.outcome.note(self.world.time.now, text);
     }
 
-    /// Why a failure of this kind says nothing yet, if the probes have come too early for it.
-    fn reason_to_probe_again(&self, kind: Kind) -> Option<&'static str> {
-        if kind.is_unavailability() && self.blocked_links.values().any(|at| *at > self.probed_at) {
-            return Some("a link's first large packet");
-        }
-        // A healed cluster is probed once it looks settled. A message from the time of the fault
-        // can still time out then, which disconnects the subscribers.
-        let is_early =
-            self.outcome.phase == Phase::Healed && self.probed_at < self.changed_at + REACTION_TIME;
-        (kind == Kind::PubSub && is_early).then_some("a subscriber just after healing")
-    }
-
     pub(super) fn report(&mut self, kind: Kind, text: String) {
-        if let Some(reason) = self.reason_to_probe_again(kind) {
+        if kind.is_unavailability() && self.blocked_links.values().any(|at| *at > self.probed_at) {
             self.must_probe_again = true;
-            self.outcome.count(&format!("excepted: {reason}"), 1);
-            return self.note(&format!("excepted ({reason}): {kind:?}: {text}"));
+            self.outcome.count("excepted: a link's first large packet", 1);
+            return self.note(&format!("excepted (a link's first large packet): {kind:?}: {text}"));
         }
         self.note(&format!("VIOLATION {kind:?}: {text}"));
         self.outcome.add_violation(kind, text);

@@ -24,6 +24,7 @@ mod signals;
 mod slot_map;
 mod slow_nodes;
 mod status;
+mod subscribers;
 mod workers;
 
 use std::ops::Range;

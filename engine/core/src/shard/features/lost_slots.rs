@@ -30,6 +30,7 @@ pub(crate) fn on_recreated(replicas: &mut Replicas, env: &mut ShardEnv, slot: Sl
     if let Some(standing) = &mut replicas.observers.standing {
         standing.on_flush(keys_of_slot(slot));
     }
-    replicas.observers.publications.may_lack_events |=
-        env.context.settings.event_classes.publishes();
+    if env.context.settings.event_classes.publishes() {
+        replicas.observers.publications.report_lost_events(env.context.now.moment);
+    }
 }

@@ -22,10 +22,10 @@ use piccolo_schema::time::Moment;
 
 use super::blocking::{BlockedClients, EndOfWait};
 use super::pubsub::counting::start_due_lookups;
-use super::pubsub::deliveries::Deliveries;
 use super::pubsub::event_setting::EventSetting;
 use super::pubsub::fan_out::FanOut;
 use super::pubsub::leader::Publication;
+use super::pubsub::losses::{Loss, RecentLosses};
 use super::pubsub::publisher::{Origin, Publisher};
 use super::pubsub::resubscription::resubscribe;
 use super::pubsub::subscriptions::{ClientTopics, Subscriptions};
@@ -105,8 +105,9 @@ pub(crate) struct Messaging {
     had_quorum_at: Moment,
     /// In a cache: the nodes that were unreachable while this shard served without a majority.
     other_half: BTreeSet<NodeId>,
-    /// A MISSED-EVENTS has arrived since the subscribers of notifications were last closed.
-    has_missed_events: bool,
+    recent_losses: RecentLosses,
+    /// The time of the latest lost keyspace notification whose subscribers are still to be closed.
+    lost_events_at: Option<Moment>,
     /// When the subscribers of keyspace notifications were last closed for missed events.
     event_subscribers_closed_at: Option<Moment>,
 }
@@ -156,7 +157,7 @@ impl Messaging {
         }
         publisher.run(io, |io, message, leaderships| {
             if fan_out.is_overtaken(leaderships) {
-                cut_off(io, subscriptions.subscribers.iter().copied(), missed);
+                cut_off(io, subscriptions.subscribers.keys().copied(), missed);
             }
             let topic = (message.kind, &message.channel[..]);
             fan_out.deliver(io, subscriptions, topic, Some(&message.payload))
@@ -187,8 +188,7 @@ impl Messaging {
                 reply.raw(READY);
             }
             Some(Direct::MissedEvents) => {
-                self.has_missed_events = true;
-                self.close_event_subscribers_if_due(io);
+                self.on_lost_events(io, Duration::ZERO);
                 reply.raw(READY);
             }
             Some(Direct::Names { kind, pattern }) => {
@@ -214,6 +214,18 @@ impl Messaging {
             }
             Some(Direct::SetEvents { version, classes }) => {
                 self.event_setting.receive(io, version, classes);
+                reply.raw(READY);
+            }
+            None if let Some(ShardMessage::MissedEvents(age)) =
+                ShardMessage::decode(&request.body) =>
+            {
+                self.on_lost_events(io, age);
+                reply.raw(READY);
+            }
+            None if let Some(ShardMessage::MissedMessages { channels, age }) =
+                ShardMessage::decode(&request.body) =>
+            {
+                self.close_subscribers_of(io, Loss::new(channels, time_of(io, age)));
                 reply.raw(READY);
             }
             None if let Some(ShardMessage::CheckReadOnly { changed_at, marks, absent }) =
@@ -259,12 +271,7 @@ impl Messaging {
             self.blocked.wake_all(io.tasks());
             self.missed.extend(&self.tracking.clients);
         }
-        if std::mem::take(&mut io.slots.observers.publications.may_lack_events) {
-            Deliveries::report_missed_events(io);
-        }
-        if std::mem::take(&mut io.slots.observers.publications.may_lack_messages) {
-            self.publisher.deliveries.report_missed_everywhere(io);
-        }
+        self.publisher.deliveries.report_losses(io);
         self.close_event_subscribers_if_due(io);
         io.forwarder.direct.tick(io.slots, io.env, &mut io.connections.task_queue);
         self.blocked.tick(io);
@@ -314,15 +321,27 @@ impl Messaging {
 
     /// Cuts off all subscribers of this shard, and queues them to be disconnected.
     pub(super) fn close_subscribers(&mut self, io: &mut ShardIo<'_>) {
-        cut_off(io, self.subscriptions.subscribers.iter().copied(), &mut self.missed);
+        cut_off(io, self.subscriptions.subscribers.keys().copied(), &mut self.missed);
+    }
+
+    fn close_subscribers_of(&mut self, io: &mut ShardIo<'_>, loss: Loss) {
+        let clients = self.recent_losses.add(loss, &self.subscriptions, io.now());
+        cut_off(io, clients, &mut self.missed);
+    }
+
+    fn on_lost_events(&mut self, io: &mut ShardIo<'_>, age: Duration) {
+        self.lost_events_at = self.lost_events_at.max(Some(time_of(io, age)));
+        self.close_event_subscribers_if_due(io);
     }
 
     /// Cuts off the subscribers of keyspace notifications if some were lost, at most every 5 s.
     fn close_event_subscribers_if_due(&mut self, io: &mut ShardIo<'_>) {
         let is_long_ago = |at| io.now().since(at) >= MISSED_EVENTS_INTERVAL;
-        if self.has_missed_events && self.event_subscribers_closed_at.is_none_or(is_long_ago) {
-            (self.has_missed_events, self.event_subscribers_closed_at) = (false, Some(io.now()));
-            cut_off(io, self.subscriptions.event_subscribers(), &mut self.missed);
+        if self.event_subscribers_closed_at.is_none_or(is_long_ago)
+            && let Some(at) = self.lost_events_at.take()
+        {
+            self.event_subscribers_closed_at = Some(io.now());
+            self.close_subscribers_of(io, Loss::of_events(at));
         }
     }
 
@@ -424,6 +443,11 @@ impl Messaging {
         gauges.tracked_prefixes.set(self.tracking.prefixes.len() as u64);
         gauges.published_messages.set(context.counters.published_messages);
     }
+}
+
+/// The time of a loss whose notice has just arrived. A delay of the notice only makes it later.
+fn time_of(io: &ShardIo<'_>, age: Duration) -> Moment {
+    Moment(io.now().0.saturating_sub(age.as_micros() as u64))
 }
 
 /// Stops the pushes to `clients`, which would not notice a gap, and adds them to `to_close`.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use piccolo_gossip::State;
 use piccolo_ring::group::Group;
-use piccolo_schema::ids::{Era, NodeId, Slot, Term};
+use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::time::Moment;
 use piccolo_wal::message::DiskFault;
 
@@ -76,6 +76,8 @@ struct Plan {
     is_loss_reported: bool,
     /// A campaign was to replace a leader that may not have sent all its keyspace events.
     is_failover: bool,
+    /// The replica's last change at its last campaign, and the first campaign that had it.
+    last_change: Option<(Version, Moment)>,
 }
 
 impl Plan {
@@ -90,7 +92,7 @@ pub(super) struct Elections {
     planned_campaigns: BTreeMap<Slot, Plan>,
     /// The latest term of each slot that another node is known to have ended by a transfer.
     resigned_terms: BTreeMap<Slot, (Era, Term)>,
-    /// [`UNSENT_EVENTS_TIME`] after this shard last won a campaign.
+    /// [`UNSENT_EVENTS_TIME`] after this shard last won a campaign that ended a slow transfer.
     events_unconfirmed_until: Moment,
     /// Counts the ticks without a vote for a retry. A late tick counts no more than another.
     clock: Moment,
@@ -202,11 +204,18 @@ impl Elections {
             let Some(group) = &slots.local_slots[slot_index].group else { continue };
             let has_won = (plan.tries > 0 || plan.is_failover) && group.is_leader();
             if has_won && env.context.settings.event_classes.publishes() {
-                slots.observers.publications.may_lack_events |=
-                    plan.is_failover || !are_voters_live(env, group);
-                self.events_unconfirmed_until = env.context.now.moment + UNSENT_EVENTS_TIME;
+                let now = env.context.now.moment;
+                if plan.is_failover || !are_voters_live(env, group) {
+                    let lost_at = plan.last_change.map_or(now, |(_, at)| at);
+                    slots.observers.publications.report_lost_events(lost_at);
+                } else {
+                    self.events_unconfirmed_until = now + UNSENT_EVENTS_TIME;
+                }
             }
             if lacks_leader(env, group) {
+                if plan.last_change.is_none_or(|(version, _)| version != group.last()) {
+                    plan.last_change = Some((group.last(), env.context.now.moment));
+                }
                 plan.is_failover |= !self.is_in_transfer(env, group);
                 let next = self.campaign(slots, env, slot, plan);
                 self.planned_campaigns.insert(slot, next);
@@ -286,8 +295,9 @@ impl Elections {
             }
             let alone = group.is_alone();
             let votes = group.config().voters.iter().any(|voter| nodes.contains(voter));
-            slots.observers.publications.may_lack_events |=
-                votes && env.context.now.moment < self.events_unconfirmed_until;
+            if votes && env.context.now.moment < self.events_unconfirmed_until {
+                slots.observers.publications.report_lost_events(env.context.now.moment);
+            }
             slots.with_group_then_run_effects(env, slot_index, |group, _, _| {
                 for node in nodes {
                     group.abort_snapshot(*node);

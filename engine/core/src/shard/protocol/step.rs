@@ -213,6 +213,7 @@ pub(crate) enum Step<'a> {
     Renew(AttemptId),
     /// A renewal that outlasts `Validate`, `Commit` and `Apply`, until `Release`. The answer,
     /// `Done` and a [`Leadership`], comes once the slot's earlier messages are delivered.
+    /// With `RELEASE_0_7`, `CommitStep::KeepLocks` replaces it.
     RenewUntilPublished(AttemptId),
     /// Executes the PUBLISH commands of an attempt that has committed under `leaderships`.
     Publish { leaderships: Vec<Leadership>, body: &'a [u8] },

@@ -111,7 +111,11 @@ impl Slots {
             ) => {
                 return self.submissions.add_message(env, it, work.head.source.node, requester);
             }
-            Some(ShardMessage::CheckReadOnly { .. }) if led_slot.is_none() => {
+            Some(
+                ShardMessage::CheckReadOnly { .. }
+                | ShardMessage::MissedMessages { .. }
+                | ShardMessage::MissedEvents(_),
+            ) if led_slot.is_none() => {
                 env.context.uses_messaging = true;
                 let (source, body) = (work.head.source, work.body.to_vec());
                 return self.clients_requests.push_back(ClientsRequest { source, requester, body });

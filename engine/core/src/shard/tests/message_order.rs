@@ -196,17 +196,22 @@ fn locks_that_time_out_before_a_message_is_sent_close_subscribers() {
 }
 
 #[test]
-fn a_committed_message_with_an_unknown_outcome_closes_subscribers() {
+fn a_committed_message_with_an_unknown_outcome_closes_the_subscribers_of_its_channels() {
     let mut cluster = cluster();
     cluster.create_slot(C, slot_of(b"other"));
-    let subscriber = cluster.client(A);
-    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    let subscriptions =
+        ["SUBSCRIBE news", "PSUBSCRIBE o?her", "SUBSCRIBE new", "PSUBSCRIBE n?", "SUBSCRIBE x"];
+    let subscribers = subscriptions.map(|line| {
+        let subscriber = cluster.client(A);
+        call(&mut cluster, subscriber, line);
+        subscriber
+    });
     cluster.pause(requests(C, B));
     publish_after(&mut cluster, &["INCR k", "INCR a", "PUBLISH other 0"], 1);
-    assert!(cluster.is_open(subscriber));
+    assert_eq!(subscribers.map(|it| cluster.is_open(it)), [true; 5]);
     cluster.close_link(A, C);
     pass(&mut cluster, 1000);
-    assert!(!cluster.is_open(subscriber));
+    assert_eq!(subscribers.map(|it| cluster.is_open(it)), [false, false, true, true, true]);
 }
 
 #[test]

@@ -12,14 +12,15 @@ use bytes::Bytes;
 use piccolo_command::pubsub::Message;
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::value;
+use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
 use slab::Slab;
 
 use super::publisher::MessageId;
 use crate::shard::features::messaging::with_messaging;
-use crate::shard::protocol::direct::Direct;
-use crate::shard::protocol::failure::{Cause, cause_of};
+use crate::shard::protocol::direct::{Direct, READY};
 use crate::shard::protocol::fields::Leadership;
 use crate::shard::runtime::forwarding::direct::{Target, send_unanswered};
 use crate::shard::runtime::inbox::{DirectAnswer, Inbox};
@@ -129,26 +130,32 @@ impl Deliveries {
 
     /// Marks every shard to be told that it has missed messages: one was dropped whose receivers
     /// are unknown, or may have been overtaken.
-    pub(crate) fn report_missed_everywhere(&mut self, io: &mut ShardIo<'_>) {
+    pub(super) fn report_missed_everywhere(&mut self, io: &mut ShardIo<'_>) {
         for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
             self.report_missed(io.now(), shard);
         }
     }
 
-    /// Tells every shard that keyspace notifications may be lost.
-    pub(crate) fn report_missed_events(io: &mut ShardIo<'_>) {
-        for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
-            io.tasks().spawn(move || async move {
-                // MISSED replaces a lost notice, because it is repeated and relayed.
-                let answer = call::shard(shard, &Direct::MissedEvents.encode()).await;
-                if cause_of(&answer) == Some(Cause::Unknown) {
-                    with_messaging(|messaging, _| {
-                        let deliveries = &mut messaging.publisher.deliveries;
-                        let index = deliveries.report_missed(task::now().moment, shard);
-                        deliveries.receivers[index].needs_relay = true;
-                    });
-                }
-            });
+    /// Tells every shard of the losses in this shard's slots and transactions.
+    pub(crate) fn report_losses(&mut self, io: &mut ShardIo<'_>) {
+        let (now, publications) = (io.now(), &mut io.slots.observers.publications);
+        let (events_at, messages) =
+            (publications.lost_events_at.take(), publications.lost_messages.take());
+        let has_precise_notices = io.env.context.members.supports(RELEASE_0_7);
+        match events_at {
+            Some(at) if has_precise_notices => {
+                notify_all(io, &ShardMessage::MissedEvents(now.since(at)).encode().into());
+            }
+            Some(_) => notify_all(io, &Direct::MissedEvents.encode().into()),
+            None => {}
+        }
+        match messages {
+            Some(loss) if has_precise_notices => {
+                let (channels, age) = (loss.channels(), now.since(loss.at));
+                notify_all(io, &ShardMessage::MissedMessages { channels, age }.encode().into());
+            }
+            Some(_) => self.report_missed_everywhere(io),
+            None => {}
         }
     }
 
@@ -298,6 +305,22 @@ impl Receiver {
             delivery.request = io.send(answers, index, to, &delivery.body);
         }
         self.sent_count = self.unanswered.len();
+    }
+}
+
+/// Sends a notice to every shard. MISSED replaces a lost one, because it is repeated and relayed.
+fn notify_all(io: &mut ShardIo<'_>, notice: &Bytes) {
+    for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
+        let notice = notice.clone();
+        io.tasks().spawn(move || async move {
+            if !call::shard(shard, &notice).await.is_ok_and(|answer| answer == READY) {
+                with_messaging(|messaging, _| {
+                    let deliveries = &mut messaging.publisher.deliveries;
+                    let index = deliveries.report_missed(task::now().moment, shard);
+                    deliveries.receivers[index].needs_relay = true;
+                });
+            }
+        });
     }
 }
 

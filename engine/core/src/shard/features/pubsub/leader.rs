@@ -15,6 +15,7 @@ use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::{Key, KeyEvent};
 use slab::Slab;
 
+use super::losses::Loss;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
@@ -23,6 +24,7 @@ use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::fields::{Leadership, Leaderships};
 use crate::shard::replicas::observer::Transfer;
 use crate::shard::transport::ConnectionId;
+use crate::simulation::Path;
 
 /// The longest that a leader transfer waits for the slot's Pub/Sub messages to be delivered. The
 /// slot serves no commands meanwhile.
@@ -60,11 +62,12 @@ pub(crate) struct Publications {
     uncommitted: Slab<Publication>,
     /// The publications to deliver now, in commit order within each slot.
     pub(crate) committed: VecDeque<Publication>,
-    /// Keyspace notifications may be lost: an execution had too many, or this shard replaced a
-    /// failed leader.
-    pub(crate) may_lack_events: bool,
-    /// The messages of a transaction may be lost, or arrive after its locks are released.
-    pub(crate) may_lack_messages: bool,
+    /// Keyspace notifications up to this time may be lost: an execution had too many, or this shard
+    /// replaced a failed leader. The next tick tells all shards.
+    pub(crate) lost_events_at: Option<Moment>,
+    /// The same for the messages of transactions, which may also arrive after their locks are
+    /// released.
+    pub(crate) lost_messages: Option<Loss>,
     /// Those of the `Publish` step that is being executed.
     pub(crate) leaderships_of_step: Vec<Leadership>,
     /// The number of each slot's publications that are not delivered yet.
@@ -76,6 +79,18 @@ pub(crate) struct Publications {
 }
 
 impl Publications {
+    #[cold]
+    pub(crate) fn report_lost_events(&mut self, at: Moment) {
+        self.lost_events_at = self.lost_events_at.max(Some(at));
+    }
+
+    #[cold]
+    pub(crate) fn report_lost_messages(&mut self, context: &mut Context, loss: Loss) {
+        Path::LostMessages.count();
+        context.uses_messaging = true;
+        self.lost_messages = Some(loss.merged(self.lost_messages.take()));
+    }
+
     /// Keeps the message that completes a leader transfer while the slot has undelivered messages.
     /// Returns it otherwise. A directory slot waits only for those of a coordinator: its own may
     /// need its leader.
@@ -104,7 +119,9 @@ pub(crate) fn publish_events(
     let events = &mut replicas.scratch.changes.events;
     let (classes, mut messages) = (events.classes.unwrap_or_default(), Vec::new());
     let (collected, has_dropped) = events.take();
-    replicas.observers.publications.may_lack_events |= has_dropped;
+    if has_dropped {
+        replicas.observers.publications.report_lost_events(env.context.now.moment);
+    }
     if collected.is_empty() {
         return;
     }

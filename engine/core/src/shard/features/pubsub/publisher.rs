@@ -19,10 +19,12 @@ use slab::Slab;
 use super::counting::until_subscribed;
 use super::deliveries::Deliveries;
 use super::leader::ReplyTarget;
+use super::losses::Loss;
 use super::subscriptions::subscribing_shards;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::features::messaging::with_messaging;
 use crate::shard::features::pubsub::leader::on_publication_finished;
+use crate::shard::features::transactions::leader::KEPT_LOCKS_TIME_MIN;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::failure::{Failure, ReplyResult};
@@ -105,6 +107,8 @@ struct Batch {
     reply: Vec<u8>,
     /// The error that replaces the reply.
     failure: Option<Failure>,
+    /// Its transaction across slots may have lost its locks before the deliveries started.
+    is_late: bool,
 }
 
 impl Batch {
@@ -214,6 +218,7 @@ impl Publisher {
             target,
             reply,
             failure: None,
+            is_late: false,
         });
         self.bytes += bytes;
         let state = self.origins.entry(origin).or_default();
@@ -258,6 +263,8 @@ impl Publisher {
         {
             if batch.started_count == 0 {
                 batch.limit_leaderships();
+                batch.is_late = batch.leaderships.len() > 1
+                    && io.now().since(batch.started_at) >= KEPT_LOCKS_TIME_MIN;
             }
             let mut has_copied = false;
             if let Some(outgoing) = batch.messages.get_mut(batch.started_count) {
@@ -366,9 +373,14 @@ impl Publisher {
         if batch.undelivered_count > 0 || batch.started_count < batch.messages.len() {
             return;
         }
-        let Batch { origin, messages, bytes, target, reply, failure, .. } =
+        let Batch { origin, messages, bytes, target, reply, failure, is_late, .. } =
             self.batches.remove(index);
         self.bytes -= bytes;
+        // The coordinator, which checks this too, may have failed.
+        if is_late {
+            let loss = Loss::of_messages(messages.iter().map(|it| &it.message), io.now());
+            io.slots.observers.publications.report_lost_messages(&mut io.env.context, loss);
+        }
         origin.on_finished(io);
         io.env.context.counters.published_messages += messages.len() as u64;
         if let Some(state) = self.origins.get_mut(&origin) {

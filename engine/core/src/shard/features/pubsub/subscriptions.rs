@@ -15,6 +15,7 @@ use piccolo_command::pubsub::{
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
 
 use crate::shard::clients::backpressure::shared_limit::Usage;
 use crate::shard::clients::reply_order::ReplyTo;
@@ -42,9 +43,6 @@ const NAME_BYTES_TOTAL_MAX: usize = 32 << 20;
 const NAMES_PER_REQUEST: usize = 256;
 /// With this many delayed NUMSUB requests, further ones are answered at once.
 const DELAYED_COUNTS_MAX: usize = 4096;
-
-/// What `__keyspace@` and `__keyevent@` have in common.
-const EVENT_CHANNEL_PREFIX: &[u8] = b"__key";
 
 const LIMIT_ERROR: &str = "ERR too many subscriptions: this client has used its share of a \
     shard's 250000 channels, 250000 shard channels, 10000 patterns or 32 MiB of names. Nothing \
@@ -90,8 +88,8 @@ pub(crate) struct Subscriptions {
     /// The names without subscribers that are still to be removed from the subscription directory.
     /// Each entry has a task.
     to_remove: BTreeMap<(Slot, TopicKind), BTreeSet<Bytes>>,
-    /// Clients with at least one subscription.
-    pub(crate) subscribers: BTreeSet<ConnectionId>,
+    /// Clients with at least one subscription, and since when they have had one.
+    pub(crate) subscribers: BTreeMap<ConnectionId, Moment>,
 }
 
 impl Subscriptions {
@@ -278,7 +276,7 @@ impl Subscriptions {
             topic.is_registered |= error.is_none();
             if let (None, Some(session)) = (&error, io.connections.session(client)) {
                 topic.subscribers.insert(client);
-                self.subscribers.insert(client);
+                self.subscribers.entry(client).or_insert(io.env.context.now.moment);
                 let pushes = session.pushes.get_or_insert_default();
                 if pushes.topics[kind as usize].insert(name.clone()) {
                     pushes.topic_bytes += charged_bytes(kind, &name);
@@ -368,17 +366,6 @@ impl Subscriptions {
                 queued.insert(name.clone());
             }
         }
-    }
-
-    /// The clients whose channels or patterns may match keyspace notifications.
-    pub(crate) fn event_subscribers(&self) -> BTreeSet<ConnectionId> {
-        let [channels, patterns, _] = &self.topics;
-        let channels = channels.iter().filter(|(name, _)| name.starts_with(EVENT_CHANNEL_PREFIX));
-        let patterns = patterns.iter().filter(|(name, _)| {
-            let literal = name.iter().take_while(|byte| !b"*?[\\".contains(byte));
-            literal.zip(EVENT_CHANNEL_PREFIX).all(|(a, b)| a == b)
-        });
-        channels.chain(patterns).flat_map(|(_, topic)| &topic.subscribers).copied().collect()
     }
 
     /// The directory may have lost this shard's entries, so the next SUBSCRIBE adds them again.

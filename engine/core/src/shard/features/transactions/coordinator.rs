@@ -398,12 +398,7 @@ impl Coordinator {
     ) -> Result<Vec<Vec<u8>>, Failure> {
         if executed.leaderships.is_some() {
             let replies = executed.publish().await;
-            if replies.is_err() || attempt.have_kept_locks_expired().await {
-                with_messaging(|messaging, shard| {
-                    shard.env.context.uses_messaging = true;
-                    messaging.publisher.deliveries.report_missed_everywhere(shard);
-                });
-            }
+            attempt.check_messages(replies.is_ok()).await;
             attempt.finish().await;
             replies
         } else {
@@ -465,7 +460,8 @@ impl Coordinator {
         self.await_lease().await;
         attempt.confirm_time(!earlier.has_awaited_clock).await?;
         if !executed.messages.is_empty() && all_support(ORDERED_MESSAGES) {
-            executed.leaderships = Some(attempt.keep_locks_until_published().await?);
+            executed.leaderships =
+                Some(attempt.keep_locks_until_published(&executed.messages).await?);
         }
         // The transaction takes effect while it has all its locks, so its code must be current now.
         if self.version_of_libraries(program).await? != libraries {

@@ -40,6 +40,7 @@ use piccolo_command::script::ScriptingState;
 use piccolo_schema::database::Database;
 use piccolo_schema::features::TRANSACTIONS;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::shard_message::channel_name::ChannelName;
 use piccolo_store::Tables;
 use piccolo_store::keyspace::{Keyspace, UndoLog};
 use piccolo_store::records::{self, Record};
@@ -48,6 +49,7 @@ use piccolo_wal::message::DiskFault;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::pubsub::leader::{leadership, reply_after_earlier_messages};
+use crate::shard::features::pubsub::losses::Loss;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::step::StepAnswer::{self, Done, Lost, Running};
@@ -65,6 +67,9 @@ use votes::{Durability, PendingVotes};
 /// Locks without an intent are released after this time without a step: their coordinator may be
 /// unreachable. Commands that wait for them time out later.
 pub(super) const IDLE_LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The least time for which a slot keeps locks for messages. Its clock may be 10 % faster.
+pub(crate) const KEPT_LOCKS_TIME_MIN: Duration =
+    Duration::from_millis(IDLE_LOCK_TIMEOUT.as_millis() as u64 * 9 / 10);
 /// The time between two tries to resolve an intent or a decision without its coordinator.
 const RESOLUTION_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -120,13 +125,7 @@ impl Participant<'_> {
                 return self.env.reply(requester, &error_reply(fault.text()));
             }
             (Step::RenewUntilPublished(id), _) => {
-                if self.renew_until_published(id) {
-                    let answer =
-                        [Done.encode(), &leadership(self.replicas, self.slot).encode()].concat();
-                    let Self { replicas, env, slot, .. } = self;
-                    return reply_after_earlier_messages(replicas, env, *slot, requester, &answer);
-                }
-                (Lost, Durability::None)
+                return self.keep_locks(head, (id, Loss::all_channels()), requester);
             }
             (Step::AwaitVote(id), _) => return self.await_vote(head, requester, id),
             (Step::Prepare { .. } | Step::Commit { .. }, _)
@@ -253,14 +252,23 @@ impl Participant<'_> {
         if is_independent { Durability::None } else { Durability::Committed }
     }
 
-    /// Returns false if the slot has lost the locks.
-    fn renew_until_published(&mut self, id: AttemptId) -> bool {
+    /// Keeps an attempt's locks until it has published its messages to `channels`.
+    fn keep_locks(
+        &mut self,
+        head: &SlotRequestHeader,
+        (id, channels): (AttemptId, Vec<ChannelName>),
+        requester: Requester,
+    ) {
         let now = self.env.context.now.moment;
-        let Some(holder) = self.locks().holder(id) else { return false };
+        let Some(holder) = self.locks().holder(id) else {
+            return self.end_step(head, requester, (Lost, Durability::None), None);
+        };
         if holder.release == Release::AtLastStep {
             (holder.release, holder.active_at) = (Release::AfterMessages, now);
+            holder.messages = Some(Loss::new(channels, now).into());
         }
-        true
+        let answer = [Done.encode(), &leadership(self.replicas, self.slot).encode()].concat();
+        reply_after_earlier_messages(self.replicas, self.env, self.slot, requester, &answer);
     }
 
     fn abort(&mut self, id: AttemptId) {
@@ -361,7 +369,7 @@ impl Participant<'_> {
     /// Applies an attempt's records, and calls `and`, as one change. Publishes their events.
     fn apply_writes(
         &mut self,
-        LockHolder { mut writes, events, lookups, savepoints, .. }: LockHolder,
+        LockHolder { mut writes, events, lookups, savepoints, created_at, .. }: LockHolder,
         and: impl FnOnce(&mut Keyspace<'_>),
     ) {
         writes.release_savepoints();
@@ -373,8 +381,9 @@ impl Participant<'_> {
             keyspace.report_again(events.unwrap_or_default());
             and(keyspace);
         });
-        self.replicas.observers.publications.may_lack_events |=
-            has_lost_events && self.replicas.scratch.changes.events.classes.is_some();
+        if has_lost_events && self.replicas.scratch.changes.events.classes.is_some() {
+            self.replicas.observers.publications.report_lost_events(created_at);
+        }
         if applied.is_err() {
             debug_assert!(false, "the keys of the records were locked");
 
@@ -488,10 +497,11 @@ impl Participants {
             replicas.locked_slots.insert(slot);
             for id in abandoned {
                 Path::AbandonedLocks.count();
-                if unlock(replicas, slot_index, id).is_some_and(|it| it.release == Release::Pending)
+                if let Some(LockHolder {
+                    release: Release::Pending, messages: Some(loss), ..
+                }) = unlock(replicas, slot_index, id)
                 {
-                    env.context.uses_messaging = true;
-                    replicas.observers.publications.may_lack_messages = true;
+                    replicas.observers.publications.report_lost_messages(&mut env.context, *loss);
                 }
             }
             hidden_keys::remove_unused(replicas, env, slot_index);

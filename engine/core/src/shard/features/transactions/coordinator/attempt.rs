@@ -14,14 +14,20 @@ mod slot_calls;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use piccolo_command::pubsub::Message;
 use piccolo_schema::database::Database;
+use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::shard_message::{CommitStep, ShardMessage};
 use piccolo_schema::time::{Moment, UnixMillis};
 
+use super::all_support;
 use super::time::{AttemptTime, TimeChoice};
-use crate::shard::features::transactions::leader::IDLE_LOCK_TIMEOUT;
+use crate::shard::features::pubsub::losses::Loss;
+use crate::shard::features::transactions::leader::KEPT_LOCKS_TIME_MIN;
 use crate::shard::protocol::failure::{Cause, Failure, Reason};
 use crate::shard::protocol::fields::Leadership;
+use crate::shard::protocol::message;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 use crate::shard::protocol::step::{
     AttemptId, Commands, Condition, ReplyFormat, Run, RunMode, Step, StepAnswer, TimeReport,
@@ -141,8 +147,8 @@ pub(super) struct Attempt {
     has_hidden_key: bool,
     /// `None` if each slot uses its own clock.
     time: Option<AttemptTime>,
-    /// When it asked its slots to stay locked after the commit.
-    keeps_locks_since: Option<Moment>,
+    /// Set once it has asked its slots to keep their locks until these messages are published.
+    messages: Option<Loss>,
     pub(super) pass: Pass,
     /// A slot has not taken a `Replace`, which a guess may have caused.
     pub(super) is_guessing_refused: bool,
@@ -343,24 +349,45 @@ impl Attempt {
     /// Returns the terms in which it holds them.
     pub(super) async fn keep_locks_until_published(
         &mut self,
+        messages: &[Message],
     ) -> Result<Vec<Leadership>, AttemptError> {
-        self.keeps_locks_since = Some(task::now().moment);
+        let loss = Loss::of_messages(messages.iter(), task::now().moment);
+        let steps = if all_support(RELEASE_0_7) {
+            let step = ShardMessage::CommitStep(self.id.0, CommitStep::KeepLocks(loss.channels()));
+            self.participants.keys().map(|slot| message::to(&step, *slot)).collect()
+        } else {
+            self.requests(&Step::RenewUntilPublished(self.id))
+        };
+        self.messages = Some(loss);
         let decode = |answer: StepResult| match answer {
             Ok((StepAnswer::Done, rest)) => Leadership::decode(&rest).ok_or(AttemptError::Lost),
             other => Err(AttemptError::of(other)),
         };
-        call_steps(self.requests(&Step::RenewUntilPublished(self.id))).await.map(decode).collect()
+        call_steps(steps).await.map(decode).collect()
     }
 
-    /// Whether the kept locks of a slot may have timed out. Its clock may be 10 % faster.
-    pub(super) async fn have_kept_locks_expired(&self) -> bool {
-        let is_late = |since| task::now().moment.since(since) >= IDLE_LOCK_TIMEOUT * 9 / 10;
-        self.keeps_locks_since.is_some_and(is_late)
+    /// Has the subscribers of its messages closed if those are unconfirmed, or may have been
+    /// overtaken because the kept locks of a slot have timed out.
+    pub(super) async fn check_messages(&self, are_confirmed: bool) {
+        let Some(messages) = &self.messages else { return };
+        let at = if !are_confirmed {
+            messages.at
+        } else if task::now().moment.since(messages.at) >= KEPT_LOCKS_TIME_MIN
             && complete_steps(self.requests(&Step::Renew(self.id))).await.is_err()
+        {
+            // Even a new subscriber may have got them out of order.
+            task::now().moment
+        } else {
+            return;
+        };
+        let loss = Loss::new(messages.channels(), at);
+        with_shard(|it| {
+            it.slots.observers.publications.report_lost_messages(&mut it.env.context, loss);
+        });
     }
 
     fn release_kept_locks(&self) {
-        if self.keeps_locks_since.is_some() {
+        if self.messages.is_some() {
             send_in_background(self.requests(&Step::Release(self.id)));
         }
     }

@@ -138,7 +138,8 @@ impl Coordinator {
         let mut executed = execution.run(self, attempt, batch).await?;
         attempt.confirm_time(false).await?;
         if !executed.messages.is_empty() && all_support(ORDERED_MESSAGES) {
-            executed.leaderships = Some(attempt.keep_locks_until_published().await?);
+            executed.leaderships =
+                Some(attempt.keep_locks_until_published(&executed.messages).await?);
         }
         if execution.libraries.is_some() && self.leased_libraries().ok() != execution.libraries {
             return Err(AttemptError::Lost);

@@ -15,6 +15,7 @@ use super::hidden_keys::HiddenKey;
 use super::pending_writes::PendingWrites;
 use super::replace::{GuessedTime, Savepoint};
 use crate::shard::features::leader::Replicas;
+use crate::shard::features::pubsub::losses::Loss;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::local_slot::{LocalSlot, TransitionState};
 
@@ -62,6 +63,10 @@ pub(crate) struct LockHolder {
     /// The change in which this leader has stored the intent of a parallel commit.
     pub(super) intent_version: Option<Version>,
     pub(crate) release: Release,
+    /// What subscribers miss if the locks time out before the attempt has published.
+    pub(super) messages: Option<Box<Loss>>,
+    /// When this leader created or restored the locks.
+    pub(super) created_at: Moment,
     /// How often the slot has asked for the outcome of its intent.
     resolution_count: u32,
 }
@@ -149,7 +154,14 @@ impl Locks {
 
 impl LockHolder {
     pub(crate) fn new(id: AttemptId, wall: UnixMillis, active_at: Moment) -> Self {
-        Self { id, events: Some(Vec::new()), wall, active_at, ..Self::default() }
+        Self {
+            id,
+            events: Some(Vec::new()),
+            wall,
+            active_at,
+            created_at: active_at,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn lock(&mut self, footprint: &Footprint<'_>) {
@@ -228,6 +240,7 @@ impl LockHolder {
             keys: std::mem::take(&mut self.keys),
             locks_whole_slot: self.locks_whole_slot,
             release: Release::Pending,
+            messages: self.messages.take(),
             ..Self::new(self.id, self.wall, now)
         }
     }

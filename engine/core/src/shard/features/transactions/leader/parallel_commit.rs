@@ -74,6 +74,9 @@ impl Participant<'_> {
                 Ok(vote) => vote,
                 Err(error) => return self.env.reply(requester, &error_reply(error)),
             },
+            CommitStep::KeepLocks(channels) => {
+                return self.keep_locks(head, (id, channels), requester);
+            }
             CommitStep::Check => self.check(id),
             CommitStep::Decide => self.decide(id),
             CommitStep::Cancel => self.cancel(id),

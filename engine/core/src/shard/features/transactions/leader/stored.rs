@@ -173,6 +173,7 @@ fn load_entry(locks: &mut Locks, key: &[u8], value: &[u8], context: &Context) ->
         return Some(());
     }
     let mut holder = LockHolder::new(id, context.now.wall, active_at);
+    holder.created_at = context.now.moment;
     (holder.decision_slot, holder.writes.records, holder.events) =
         (Some(decision_slot), records.to_vec(), None);
     locks.holders.push(holder);

@@ -87,7 +87,7 @@ impl Attempt {
 && self.participants.len() <= SLOTS_MAX
 && context.own_shared_counters().transactions.unfinished.get() < UNFINISHED_MAX
 // A subscriber must not hear of a transaction that a power cut can still abort.
-&& self.keeps_locks_since.is_none()
+&& self.messages.is_none()
             // Events and invalidations must not fall behind the client's next command.
             && !self.awaits_apply
             && !context.settings.event_classes.publishes()
