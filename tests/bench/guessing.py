@@ -4,7 +4,7 @@ A cluster with `--compatible-with 0.5.0` runs scripts call by call. Each script 
 both clusters, over different numbers of jobs, and its sums count. Fails if a ratio is too high, or
 if replies or keys differ. The scripts consist of the parts in guessing.lua.
 
-  python3 -m tests.bench.guessing [--scripts 300] [--first 0]
+  python3 -m tests.bench.guessing [NUMBER ...]
 """
 
 import argparse
@@ -28,11 +28,17 @@ from tests.harness.usage import cpu_s
 _, PRELUDE, SETUP, STATE, *LOOPS = Path(__file__).with_suffix(".lua").read_text().split("\n\n")
 FLAGS = ["--shards=1", "--pin=off", "--leader-placement=spread", UNPACED]
 NODES = 5
+SCRIPTS = 300
 RUNS = 3
 JOB_COUNTS = [0, 3, 10, 40, 100, 200]
 RATIO_MAX = 3
 # Below this, the CPU of idle nodes hides that of a script.
 JUDGED_CPU_SECONDS_MIN = 0.1
+# Traffic of idle nodes can exceed that of a short script. So a script with a higher ratio is
+# measured this often, and the fewest bytes of each cluster count.
+DOUBTFUL_RATIO, MEASUREMENTS_MAX = 2, 3
+# A script that stays in one node sends nothing. This is about one round trip in each run.
+BYTES_MIN = 1000
 # A commit goes on after its reply, until the links have been silent this long.
 QUIET_SECONDS = 0.005
 
@@ -87,9 +93,10 @@ def evaluate(client: Client, body: str, *arguments: object) -> object:
         return str(error)
 
 
-def measure(nodes: Sequence[Node], script: Script) -> Outcome:
+def measure(nodes: Sequence[Node], script: Script, repetition: int) -> Outcome:
+    """Each repetition has another text, of which the nodes have learned nothing."""
     outcome = Outcome()
-    body = "".join(f"do\n{it}\nend\n" for it in script.loops) + f"-- {script.number}"
+    body = "".join(f"do\n{it}\nend\n" for it in script.loops) + f"-- {script.number} {repetition}"
     with contextlib.closing(nodes[script.number % NODES].connect()) as client:
         for run in script.runs:
             arguments = [*script.keys, *run]
@@ -100,7 +107,20 @@ def measure(nodes: Sequence[Node], script: Script) -> Outcome:
             outcome.bytes += peer_bytes(nodes) - bytes_before
             outcome.cpu_seconds += cpu_s(nodes) - cpu_before
             outcome.replies_and_states += [reply, evaluate(client, STATE, *arguments, body)]
+    outcome.bytes = max(outcome.bytes, BYTES_MIN)
     return outcome
+
+
+def compare(clusters: Sequence[Sequence[Node]], script: Script) -> list[Outcome]:
+    """The outcomes with guesses and without."""
+    with ThreadPoolExecutor() as threads:
+        first = list(threads.map(measure, clusters, [script] * 2, [0] * 2))
+        is_doubtful = first[0].bytes > DOUBTFUL_RATIO * first[1].bytes
+        for repetition in range(1, MEASUREMENTS_MAX if is_doubtful else 1):
+            again = threads.map(measure, clusters, [script] * 2, [repetition] * 2)
+            for outcome, other in zip(first, again, strict=True):
+                outcome.bytes = min(outcome.bytes, other.bytes)
+    return first
 
 
 def judge(what: str, ratios: list[tuple[float, str]]) -> bool:
@@ -115,18 +135,16 @@ def judge(what: str, ratios: list[tuple[float, str]]) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
-    parser.add_argument("--scripts", type=int, default=300)
-    parser.add_argument("--first", type=int, default=0, help="the number of the first script")
+    parser.add_argument("numbers", type=int, nargs="*", metavar="NUMBER", help="all by default")
     args = parser.parse_args()
     cpu_ratios, byte_ratios, different = [], [], []
     with (
         cluster(args.piccolo, NODES, FLAGS) as guessing_nodes,
         cluster(args.piccolo, NODES, [*FLAGS, "--compatible-with=0.5.0"]) as waiting_nodes,
-        ThreadPoolExecutor() as threads,
     ):
-        for script in map(generate, range(args.first, args.first + args.scripts)):
-            guessing, waiting = threads.map(measure, (guessing_nodes, waiting_nodes), [script] * 2)
-            byte_ratios.append((guessing.bytes / waiting.bytes, str(script)))
+        for script in map(generate, args.numbers or range(SCRIPTS)):
+            guessing, waiting = compare((guessing_nodes, waiting_nodes), script)
+            byte_ratios.append((guessing.bytes / waiting.bytes, f"{script}, {guessing.bytes} B"))
             if max(guessing.cpu_seconds, waiting.cpu_seconds) > JUDGED_CPU_SECONDS_MIN:
                 cpu_ratios.append((guessing.cpu_seconds / waiting.cpu_seconds, str(script)))
             if guessing.replies_and_states != waiting.replies_and_states:
@@ -134,7 +152,7 @@ def main() -> None:
                 print(script, guessing, waiting, sep="\n")
     goals.holds(f"scripts with different results: {different}", not different)
     if not all([judge("CPU", cpu_ratios), judge("bytes", byte_ratios), not different]):
-        sys.exit("replay one script with --first NUMBER --scripts 1")
+        sys.exit("replay a script with: python3 -m tests.bench.guessing NUMBER")
 
 
 if __name__ == "__main__":

@@ -694,7 +694,7 @@ PASSES = [
            "self.replace_where(|_, it| it.stale_count() > 0).await?;", "",
            replicated("scripts_whose_every_call")),
     Mutant("a batch has any number of passes", COORDINATOR + "/passes.rs",
-           "self.round_count += 1;", "",
+           "self.round_count += usize::from(!is_growing);", "_ = is_growing;",
            replicated("scripts_whose_every_call")),
     Mutant("an undone pop is not repeated", REPLACE,
            "holder.woken_clients.undo_pops_after(state.pop_count);", "",

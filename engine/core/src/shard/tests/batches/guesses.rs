@@ -58,6 +58,24 @@ fn a_loop_that_fails_for_an_absent_key_takes_three_rounds_and_then_one() {
 }
 
 #[test]
+fn a_long_loop_whose_calls_depend_on_pops_keeps_guessing() {
+    let mut cluster = cluster();
+    let line = "EVAL for\ti=1,redis.call('LLEN','k')do\t\
+        redis.call('INCR','{a}'..redis.call('LPOP','k'))end 2 k a";
+    let ids: Vec<_> = (0..1000).map(|it| it.to_string()).collect();
+    for rounds_max in [20, 3] {
+        run(&mut cluster, A, &format!("RPUSH k {}", ids.join(" ")));
+        let before = gauges(&mut cluster, B).rounds.get();
+        let client = begin(&mut cluster, B, line);
+        // A long pass takes several turns, in which no message is sent.
+        (0..50).for_each(|_| settle(&mut cluster));
+        assert_eq!(results(&mut cluster, client), "$-1");
+        let rounds = gauges(&mut cluster, B).rounds.get() - before;
+        assert!(rounds <= rounds_max, "{rounds}");
+    }
+}
+
+#[test]
 fn slow_calls_are_divided_among_several_steps() {
     let mut cluster = cluster();
     cluster.shard(A).slots.scripts.timer.time_limit.clock = Some(slow_clock::<1>);

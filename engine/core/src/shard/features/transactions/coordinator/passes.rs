@@ -23,6 +23,9 @@ const TIME_BUDGET: Duration = Duration::from_millis(25);
 /// So many rounds are allowed even after that time. On a slow network, fewer would end every batch.
 const ROUNDS_MIN: usize = 8;
 const ROUNDS_MAX: Threshold = Threshold { normal: 16, low: 3 };
+/// A round does not count if a budget has limited it, and the needed calls have grown by half and
+/// by this many. A loop that is only long then never runs out of rounds.
+const GROWTH_CALLS_MIN: usize = 8;
 /// More scripts that depend on each other's guesses need more rounds.
 const GUESSING_SCRIPTS_MAX: usize = 32;
 /// The shard reads its clock once per turn. So a turn ends after this CPU time of scripts.
@@ -80,7 +83,7 @@ impl<'a> Passes<'a> {
         &mut self,
         attempt: &mut Attempt,
     ) -> Result<Option<Executed>, AttemptError> {
-        let first = self.confirmed_count;
+        let (first, mut needed_count) = (self.confirmed_count, 0);
         while self.run(attempt, first).await? {
             if attempt.pass.is_exact && !self.is_interrupted(first) {
                 return self.confirm(attempt).map(Some);
@@ -95,6 +98,9 @@ impl<'a> Passes<'a> {
                 attempt.pass.member().budget.forfeit();
                 attempt.pass.end = 1;
             }
+            let before = std::mem::replace(&mut needed_count, attempt.pass.member().needed_count);
+            let is_growing =
+                attempt.pass.is_cut_short && needed_count >= before * 3 / 2 + GROWTH_CALLS_MIN;
             let mut last = first;
             while !self.is_interrupted(last) && self.run(attempt, last + 1).await? {
                 last += 1;
@@ -103,7 +109,7 @@ impl<'a> Passes<'a> {
                 attempt.send_round().await?;
             }
             attempt.pass.rewind();
-            self.round_count += 1;
+            self.round_count += usize::from(!is_growing);
             self.members[0].0.gauges.passes.add(1);
         }
         Ok(None)

@@ -23,6 +23,9 @@ const BYTE_TIME: Duration = Duration::from_nanos(2);
 /// A script may always repeat runs that take this long together.
 const TIME_MIN: Duration = Duration::from_millis(10);
 
+/// A longer round keeps half of the budget if the script's calls have had to be replaced.
+const SHORT_ROUND_BYTES_MAX: usize = 4096;
+
 /// About one call in a slot of its own.
 const FIRST_CREDIT_BYTES_PER_CALL: usize = 512;
 /// A script may save this much for a longer run, or else what its last run has earned.
@@ -64,6 +67,8 @@ pub(crate) struct Budget {
     spent: Cost,
     /// The part of `spent` that is for the next round.
     round_bytes: usize,
+    /// A run has differed from the previous one.
+    pub(super) has_replaced_calls: bool,
     is_forfeited: bool,
 }
 
@@ -132,8 +137,12 @@ impl Budget {
         };
     }
 
+    /// Calls that are wrong again earn nothing, so a round leaves enough to replace them.
     pub(super) fn can_send(&self, bytes: usize) -> bool {
-        self.spent.bytes + bytes <= self.credit.bytes + self.earned.bytes
+        let round_bytes = self.round_bytes + bytes;
+        let is_risky = self.has_replaced_calls && round_bytes > SHORT_ROUND_BYTES_MAX;
+        let reserve = if is_risky { round_bytes } else { 0 };
+        self.spent.bytes + bytes + reserve <= self.credit.bytes + self.earned.bytes
     }
 
     pub(super) fn spend_bytes(&mut self, bytes: usize) {
@@ -165,7 +174,8 @@ impl Budget {
     }
 
     pub(super) fn is_exhausted(&self) -> bool {
-        !self.can_send(0) || self.guessing_time_max().is_none()
+        self.spent.bytes > self.credit.bytes + self.earned.bytes
+            || self.guessing_time_max().is_none()
     }
 }
 

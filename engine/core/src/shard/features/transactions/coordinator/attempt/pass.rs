@@ -74,7 +74,7 @@ pub(crate) struct MemberRun {
     pub(super) script: Option<ScriptId>,
     calls: Vec<MadeCall>,
     /// So many calls have added to its budget.
-    needed_count: usize,
+    pub(crate) needed_count: usize,
     listings: Vec<Listing>,
 }
 
@@ -105,6 +105,8 @@ pub(crate) struct Pass {
     pub(super) current: usize,
     running: Running,
     pub(crate) is_exact: bool,
+    /// A budget has ended it early.
+    pub(crate) is_cut_short: bool,
     bytes: usize,
     confirmed_bytes: usize,
 }
@@ -157,7 +159,7 @@ impl Pass {
             member.budget.end_round(prepaid_bytes, reply_bytes);
         }
         self.slots.values_mut().for_each(SlotCalls::rewind);
-        (self.is_exact, self.bytes) = (true, self.confirmed_bytes);
+        (self.is_exact, self.is_cut_short, self.bytes) = (true, false, self.confirmed_bytes);
     }
 
     pub(crate) fn begin_run(&mut self, member: usize) {
@@ -244,6 +246,7 @@ impl Pass {
         let (run, running) = (&mut self.members[member], &mut self.running);
         call.options.begins_member = calls.last_member != Some(member);
         let mut made = running.recall(slot, call, is_in_own_shard);
+        run.budget.has_replaced_calls |= !running.replies.is_empty();
         let reply = made.reply.as_ref().or_else(|| similar_reply(&run.calls, &made.call));
         let reply_bytes = reply.map_or(0, |it| it.len());
         if self.is_exact {
@@ -254,6 +257,7 @@ impl Pass {
             if run.budget.guessing_time_max().is_none_or(|max| time > running.exact_time + max)
                 || made.round_bytes(calls, reply_bytes).is_some_and(|it| !run.budget.can_send(it))
             {
+                self.is_cut_short = true;
                 return false;
             }
         }

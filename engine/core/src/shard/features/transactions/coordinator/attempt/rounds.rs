@@ -106,11 +106,13 @@ impl Attempt {
         !calls.needs_round
     }
 
-    /// Sends the calls of the pass. A slot that it has not used keeps its stale calls for now.
+    /// Sends the calls of the pass. A slot that it has not used keeps its stale calls for now. So
+    /// does one without new calls if the pass was cut short, since the next one may repeat them.
     pub(crate) async fn send_round(&mut self) -> Result<(), AttemptError> {
+        let is_cut_short = self.pass.is_cut_short;
         self.replace_where(|slot, it| match it.unsent.first() {
             Some(call) => call.is_certain || has_reachable_leader(slot),
-            None => it.stale_count() > 0 && !it.is_unused(),
+            None => it.stale_count() > 0 && !it.is_unused() && !is_cut_short,
         })
         .await
     }
@@ -187,7 +189,7 @@ impl Attempt {
 
     async fn replace_where(
         &mut self,
-        is_wanted: fn(Slot, &SlotCalls) -> bool,
+        is_wanted: impl Fn(Slot, &SlotCalls) -> bool,
     ) -> Result<(), AttemptError> {
         let wanted = self.pass.slots.iter().filter(|(slot, calls)| is_wanted(**slot, calls));
         let slots: Vec<_> = wanted.map(|(slot, _)| *slot).collect();
