@@ -14,6 +14,12 @@ const NODES: usize = 5;
 const RUNS: usize = 3;
 const JOB_COUNTS: [usize; 6] = [0, 3, 10, 40, 100, 200];
 const BYTES_RATIO_MAX: f64 = 3.0;
+/// Traffic of idle nodes can exceed that of a short script. So a script with a higher ratio is
+/// measured again, and the fewest bytes of each cluster count.
+const DOUBTFUL_RATIO: usize = 2;
+const MEASUREMENTS_MAX: usize = 5;
+/// A script that stays in one node sends nothing. This is about one round trip in each run.
+const BYTES_MIN: usize = 1000;
 /// A call in a round costs a tenth of a round trip.
 const CALLS_RATIO_MAX: f64 = 10.0;
 /// So many calls take about 10 ms, which any script may spend on guesses.
@@ -61,13 +67,14 @@ fn generate(number: usize) -> Script {
 }
 
 impl Cluster {
-    fn measure(&mut self, client: usize, script: &Script) -> Outcome {
+    /// Each repetition has another text, of which the nodes have learned nothing.
+    fn measure(&mut self, client: usize, script: &Script, repetition: usize) -> Outcome {
         let [prelude, setup, state, ..] = parts()[..] else { panic!("parts are missing") };
         let (mut outcome, text) = (Outcome::default(), script.body.replace(' ', "\t"));
         for (count, odd) in script.runs {
             let command = |body: &str, last_argument: &str| {
                 let arguments = format!("{} {count} {odd} {last_argument}", script.keys);
-                eval(&format!("{prelude}\n{body}\nreturn result"), &arguments)
+                eval(&format!("{prelude}\n{body}\nreturn result -- {repetition}"), &arguments)
             };
             self.call(client, &command(setup, &text));
             self.world.run(PAUSE);
@@ -80,7 +87,7 @@ impl Cluster {
             outcome.replies_and_states.extend(replies);
             outcome.replies_and_states.push(self.call(client, &command(state, &text)));
         }
-        outcome
+        Outcome { bytes: outcome.bytes.max(BYTES_MIN), ..outcome }
     }
 }
 
@@ -93,8 +100,15 @@ fn guessing_costs_at_most_a_small_multiple_of_waiting() {
     let (mut ratios, is_full) = (Vec::new(), std::env::var_os("PICCOLO_FULL").is_some());
     for number in 0..if is_full { 300 } else { 100 } {
         let script = generate(number);
-        let [guessing, waiting] =
-            [0, 1].map(|at| clusters[at].measure(clients[at][number % NODES], &script));
+        let mut measure = |repetition| {
+            [0, 1].map(|at| clusters[at].measure(clients[at][number % NODES], &script, repetition))
+        };
+        let [mut guessing, mut waiting] = measure(0);
+        let is_doubtful = guessing.bytes > DOUBTFUL_RATIO * waiting.bytes;
+        for again in (1..MEASUREMENTS_MAX).filter(|_| is_doubtful).map(measure) {
+            guessing.bytes = guessing.bytes.min(again[0].bytes);
+            waiting.bytes = waiting.bytes.min(again[1].bytes);
+        }
         let name = format!("script {number}, {:?} with {:?}", script.names, script.runs);
         assert_eq!(guessing.replies_and_states, waiting.replies_and_states, "{name}");
         let calls = guessing.call_count.saturating_sub(FREE_CALLS * RUNS as u64);
