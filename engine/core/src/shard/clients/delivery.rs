@@ -127,9 +127,11 @@ impl Connections {
         self.mark_dirty(connection_id);
     }
 
-    /// Sends an encoded push ahead of the client's pending replies.
+    /// Sends an encoded push ahead of the client's pending replies. They may delay a close for
+    /// seconds, so a closing client gets it too.
     pub(crate) fn send_push_first(&mut self, connection_id: ConnectionId, push: &[u8]) {
-        if let Some(connection) = self.table.get_mut(connection_id).filter(|it| !it.is_closing) {
+        let stays_open = |it: &&mut Connection| !it.is_closing || !it.session.replies.is_empty();
+        if let Some(connection) = self.table.get_mut(connection_id).filter(stays_open) {
             connection.outbox.bytes.extend_from_slice(push);
             self.mark_dirty(connection_id);
         }

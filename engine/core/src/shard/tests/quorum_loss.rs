@@ -62,6 +62,22 @@ fn a_running_write_is_answered_and_no_later_one_runs() {
 }
 
 #[test]
+fn a_client_whose_close_waits_for_a_reply_still_gets_invalidations() {
+    let mut cluster = healthy_cluster();
+    let client = cluster.client(C);
+    for line in ["HELLO 3", "CLIENT TRACKING ON", "GET k"] {
+        call(&mut cluster, client, line);
+    }
+    // The slot of this key has no leader.
+    call(&mut cluster, client, "INCR data");
+    lose_quorum_at_c(&mut cluster, 2100);
+    assert_eq!(read(&mut cluster, client), "");
+    assert_eq!(call_at(&mut cluster, A, "SET k new"), "+OK");
+    pass(&mut cluster, 200);
+    assert!(read(&mut cluster, client).starts_with(">2 $10 invalidate _"));
+}
+
+#[test]
 fn a_chain_of_deferred_commands_does_not_delay_the_close() {
     let mut cluster = healthy_cluster();
     let client = cluster.client(C);
