@@ -296,8 +296,9 @@ fn plan_load(
     if markers.know(&dump).map_err(at(&directory))? {
         if !markers.is_final() {
             tracing::warn!(
-                "{} is not loaded again, because {} may have later writes: to go back to the \
-                 file, stop the server with SHUTDOWN NOSAVE, and move that directory away",
+                "{} is not loaded again, because {} may have later writes: to take them back to \
+                 Redis, stop the server with SHUTDOWN SAVE; to discard them, stop it with \
+                 SHUTDOWN NOSAVE, and move that directory away",
                 dump.path.display(),
                 directory.display()
             );
