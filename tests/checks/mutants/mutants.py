@@ -1131,7 +1131,7 @@ STOPPED_CLIENTS = [
            ADMINISTRATION),
     Mutant("a commit is not checked again",
            SHARD + "features/transactions/coordinator/permission.rs",
-           "if self.obstacle(writes).is_some() {", "if self.obstacle(writes).is_some() && false {",
+           "writes).is_some() {", "writes).is_some() && false {",
            unit("core", "stopped_clients::the_transaction_of_a_killed")),
     Mutant("a pipelined script keeps its old permissions",
            SHARD + "features/transactions/coordinator/pipelined.rs",

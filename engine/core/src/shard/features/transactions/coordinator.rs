@@ -127,6 +127,9 @@ pub(crate) struct Coordinator {
     pub(crate) client: ConnectionId,
     /// The login under which the commands were admitted. Without it, they are not checked again.
     pub(crate) authority: Option<Authority>,
+    /// A change of permissions has restarted the transaction. Further changes wait for the running
+    /// attempt, or else a series of them could keep it from ever committing.
+    pub(crate) has_restarted: bool,
     /// Set if another node has forwarded the transaction.
     pub(crate) forwarded: Option<forwarded::Deadlines>,
 }

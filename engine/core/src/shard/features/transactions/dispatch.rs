@@ -139,6 +139,7 @@ pub(super) fn coordinator_as(
         awaits_apply: session.is_some_and(|session| session.pushes.is_some()),
         client,
         authority: None,
+        has_restarted: false,
         forwarded: None,
     }
 }

@@ -51,7 +51,7 @@ impl Coordinator {
         quiescence::end_command();
         let started_at = task::now().moment;
         let mut waiting_since = started_at;
-        while let Some(obstacle) = self.obstacle(|| is_write_for_pause(program)) {
+        while let Some(obstacle) = self.obstacle(false, || is_write_for_pause(program)) {
             let now = task::now().moment;
             match obstacle {
                 Obstacle::Ended => return Err(Cause::Command.with(CLIENT_CLOSED_ERROR)),
@@ -65,6 +65,9 @@ impl Coordinator {
                 }
             }
             wait::until_next_poll(started_at).await;
+        }
+        if self.has_restarted {
+            self.begin_command();
         }
         Ok(Some(task::now().moment.since(started_at)))
     }
@@ -85,7 +88,7 @@ impl Coordinator {
         &self,
         writes: impl FnOnce() -> bool,
     ) -> Result<(), AttemptError> {
-        if self.obstacle(writes).is_some() {
+        if self.obstacle(self.has_restarted, writes).is_some() {
             Path::ForbiddenCommit.count();
             return Err(AttemptError::Forbidden);
         }
@@ -100,7 +103,7 @@ impl Coordinator {
         }
     }
 
-    fn obstacle(&self, writes: impl FnOnce() -> bool) -> Option<Obstacle> {
+    fn obstacle(&self, has_begun: bool, writes: impl FnOnce() -> bool) -> Option<Obstacle> {
         let authority = self.authority.as_ref()?;
         let (standing, has_lease, pause) = with_clients(|clients, _, env| {
             let users = &env.context.users;
@@ -108,9 +111,9 @@ impl Coordinator {
         });
         match standing {
             Standing::Ended => Some(Obstacle::Ended),
-            Standing::Changed(_) => Some(Obstacle::ChangedPermissions),
-            Standing::Unchanged if !has_lease => Some(Obstacle::NoLease),
-            Standing::Unchanged => pause.filter(|it| it.covers(writes())).map(|_| Obstacle::Pause),
+            Standing::Changed(_) if !has_begun => Some(Obstacle::ChangedPermissions),
+            _ if !has_lease => Some(Obstacle::NoLease),
+            _ => pause.filter(|it| it.covers(writes())).map(|_| Obstacle::Pause),
         }
     }
 
@@ -128,6 +131,7 @@ impl Coordinator {
                 let commands = check_again(shard, &authority, self.client, program)?;
                 let coordinator = Self {
                     authority: Some(authority.clone()),
+                    has_restarted: true,
                     resp3: self.resp3,
                     awaits_apply: self.awaits_apply,
                     ..coordinator_as(shard, self.client, authority.caller())
