@@ -52,6 +52,7 @@ use crate::shard::features::transactions::coordinator::attempt::guesses::Guesses
 use crate::shard::features::transactions::coordinator::queues::Queues;
 use crate::shard::features::transactions::coordinator::submit::HotSlots;
 use crate::shard::features::transactions::leader::Unresolved;
+use crate::shard::features::users::authority::OrphanedAuthorities;
 use crate::shard::features::users::login::Credentials;
 use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::runtime::forwarding::Forwarder;
@@ -100,6 +101,7 @@ pub(crate) struct Clients {
     corked_connections: Corks,
     /// The clients whose socket is closed, but whose commands are not all executed.
     draining: BTreeSet<ConnectionId>,
+    pub(crate) orphaned_authorities: OrphanedAuthorities,
     /// When unused capacity was last freed.
     buffers_shrunk_at: Moment,
     idleness_checked_at: Moment,
@@ -128,6 +130,7 @@ impl Clients {
             reply_buffer: Vec::new(),
             corked_connections: Corks::default(),
             draining: BTreeSet::new(),
+            orphaned_authorities: OrphanedAuthorities::default(),
             buffers_shrunk_at: context.now.moment,
             idleness_checked_at: context.now.moment,
         }
@@ -326,6 +329,7 @@ impl Clients {
         // An administrator may yet delete the user, or pause the node.
         self.add_earlier_commands(connection_id, Awaited::Writes, env.context.now.moment);
         let Some(mut connection) = self.connections.close(connection_id) else { return };
+        self.orphaned_authorities.add(&connection.session);
         self.backpressure.input_limiter.remove(connection_id);
         self.messaging.on_closed(
             &mut self.connections.task_queue,
@@ -402,6 +406,7 @@ impl Clients {
         }
         self.close_idle_clients(&active, env);
         self.remove_ended_commands();
+        self.orphaned_authorities.remove_unused();
         self.connections.check_soft_output_limits(now);
         self.connections.budget.release.on_tracking_bytes(env.context.counters.tracking_bytes);
         self.enforce_budget_among(&active, slots, env);

@@ -145,5 +145,6 @@ fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &ClientFilter) -> i64
             clients.disconnect(env, *connection_id);
         }
     }
+    clients.orphaned_authorities.end_all();
     killed.len() as i64
 }

@@ -94,6 +94,21 @@ fn the_transaction_of_a_killed_client_aborts_if_it_lacks_a_lock() {
 }
 
 #[test]
+fn the_transaction_of_a_client_that_has_gone_commits_unless_a_kill_comes_first() {
+    for (kills, values) in [(false, "*2 $1 1 $1 1"), (true, "*2 $-1 $-1")] {
+        let mut cluster = cluster();
+        let client = begin_delayed_transaction(&mut cluster);
+        cluster.disconnect(client);
+        if kills {
+            assert_eq!(call_at(&mut cluster, C, "CLIENT KILL TYPE normal"), ":0");
+        }
+        cluster.resume(replies(A, C));
+        wait_ticks(&mut cluster, 4);
+        assert_eq!(call_at(&mut cluster, C, "MGET a k"), values);
+    }
+}
+
+#[test]
 fn a_paused_transaction_releases_its_locks_and_commits_after_the_pause() {
     let mut cluster = cluster();
     let client = begin_delayed_transaction(&mut cluster);

@@ -1,9 +1,9 @@
 //! Checks a command again that was admitted earlier, and has not begun.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 
 use piccolo_command::acl::{DEFAULT_USER, User};
 use piccolo_command::run::execabort_error;
@@ -41,6 +41,28 @@ pub(crate) enum Standing {
     Changed(Authority),
     /// The node has closed the connection, or the user is deleted.
     Ended,
+}
+
+/// The authorities of clients that have closed their connection while a command was waiting.
+#[derive(Debug, Default)]
+pub(crate) struct OrphanedAuthorities(Vec<Weak<AtomicBool>>);
+
+impl OrphanedAuthorities {
+    pub(crate) fn add(&mut self, closed: &Session) {
+        let in_use = closed.login.is_killed.as_ref().filter(|it| Arc::strong_count(it) > 1);
+        self.0.extend(in_use.map(Arc::downgrade));
+    }
+
+    /// For CLIENT KILL, whose filter cannot match a closed connection.
+    pub(crate) fn end_all(&mut self) {
+        for is_killed in self.0.drain(..).filter_map(|it| it.upgrade()) {
+            is_killed.store(true, Relaxed);
+        }
+    }
+
+    pub(crate) fn remove_unused(&mut self) {
+        self.0.retain(|it| it.strong_count() > 0);
+    }
 }
 
 impl Session {
