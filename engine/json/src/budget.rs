@@ -33,6 +33,8 @@ const USUAL_TIME_MILLIS: usize = 2000;
 const KEPT_BYTES_MAX: usize = 512 << 20;
 /// The memory of one edit while its batch is planned.
 const EDIT_BYTES: usize = 64;
+/// The text of the shortest value, with its comma.
+const VALUE_BYTES_MIN: usize = 2;
 
 /// The work that one command may do: an allowance that grows with its input, up to a maximum.
 #[derive(Debug, Default)]
@@ -211,7 +213,10 @@ impl Budget {
 
     /// Checks that `bytes` more would be within the limit of [`Self::within_memory`].
     pub(crate) fn check_free_memory(&self, bytes: usize) -> Result<(), WorkError> {
-        if self.kept_bytes_max.is_some_and(|bytes_max| self.kept_bytes + bytes > bytes_max) {
+        // One edit of each value always fits, and so does a changed copy of the document.
+        let excess = bytes.saturating_sub(self.input_bytes / VALUE_BYTES_MIN * EDIT_BYTES)
+            + self.kept_bytes.saturating_sub(2 * self.input_bytes);
+        if self.kept_bytes_max.is_some_and(|bytes_max| excess > bytes_max) {
             return Err(WorkError::ExceedsFreeMemory);
         }
         Ok(())

@@ -198,12 +198,20 @@ fn run_within(slot: &mut Slot, memory_bytes: usize, line: &str) -> Vec<u8> {
 }
 
 #[test]
+fn one_match_for_each_value_needs_no_free_memory() {
+    let dense = format!("[{}0]", "0,".repeat(50_000));
+    for line in ["JSON.GET k $..*", "JSON.NUMINCRBY k $[*] 1", "JSON.DEL k $[*]"] {
+        assert_ne!(run_within(&mut slot_with(&dense), 1 << 10, line)[0], b'-', "{line}");
+    }
+}
+
+#[test]
 fn intermediate_results_are_limited_by_the_free_memory() {
     for line in [
         format!("JSON.MSET{}", format!(" k $[*].s [{}0]", "0,".repeat(100)).repeat(3)),
-        format!("JSON.GET k $[{}:].n", ":,".repeat(50)),
-        format!("JSON.GET k $[?count($[{}:].n)==1]", ":,".repeat(50)),
-        format!("JSON.NUMINCRBY k $[{}:].n 1", ":,".repeat(10)),
+        format!("JSON.GET k $[{}:].n", ":,".repeat(170)),
+        format!("JSON.GET k $[?count($[{}:].n)==1]", ":,".repeat(170)),
+        format!("JSON.NUMINCRBY k $[{}:].n 1", ":,".repeat(70)),
     ] {
         let slot = &mut slot_with(&large_document());
         let refusal = String::from_utf8(run_within(slot, 1 << 20, &line)).unwrap();
