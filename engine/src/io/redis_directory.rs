@@ -49,17 +49,22 @@ pub(super) fn open(
     if let Some(aof) = find_append_only_file(files, own_aof.as_deref())? {
         return Err(RedisDirectoryError::AppendOnly(aof).into());
     }
-    let opened = open_in_dir(config, files, loader)?;
+    let (directory, mut load) = open_in_dir(config, files, loader)?;
     let owns_dir = config.disk.as_ref().is_some_and(|it| it.path != files.data_directory_of_port());
+    // The process that had the directory may have just left it.
+    let own_aof = own_aof.or_else(|| find_own_aof(files, Markers(&path)));
     if files.is_append_only && owns_dir {
-        Aof::new(files, compatible_with).block_redis();
+        let aof = Aof::new(files, compatible_with);
+        match &mut load {
+            Some(load) if own_aof.is_none() => load.aof = Some(aof),
+            _ => aof.block_redis(),
+        }
     }
-    // It is out of date after the first write. The process that had the directory may have just
-    // left it.
-    if let Some(aof) = own_aof.or_else(|| find_own_aof(files, Markers(&path))) {
+    // It is out of date after the first write.
+    if let Some(aof) = own_aof {
         if_exists(fs::remove_file(&aof)).map_err(at(&aof))?;
     }
-    Ok(opened)
+    Ok((directory, load))
 }
 
 fn open_in_dir(
@@ -70,7 +75,8 @@ fn open_in_dir(
     let Some(disk) = &mut config.disk else {
         let dump = find_dump(files)?;
         check_unused_directory(files.data_directory(), dump.as_ref())?;
-        let load = dump.map(|dump| PendingLoad { dump: dump.path, directory: None, loader });
+        let load =
+            dump.map(|dump| PendingLoad { dump: dump.path, directory: None, loader, aof: None });
         return Ok((DataDirectory::open(config)?, load));
     };
     let lock = |path: &Path| {
@@ -311,7 +317,7 @@ fn plan_load(
     }
     markers.set(LOADING, &dump.fingerprint).map_err(at(&loading))?;
     let directory = Some((directory, skips_wal_fsyncs.clone()));
-    Ok(Some(PendingLoad { dump: dump.path, directory, loader }))
+    Ok(Some(PendingLoad { dump: dump.path, directory, loader, aof: None }))
 }
 
 fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {

@@ -132,6 +132,13 @@ def test_a_kill_at_any_step_of_the_final_save_leaves_all_keys_or_a_refusal(
     assert any(found[:4]) != is_changed
 
 
+def test_a_failed_first_load_leaves_no_manifest(tmp_path: Path) -> None:
+    (tmp_path / "dump.rdb").write_bytes(b"REDIS0009 is cut off")
+    with pytest.raises(NotStarted), running(tmp_path, *APPENDS) as ours:
+        ours("PING")
+    assert not (tmp_path / MANIFEST).exists()
+
+
 def test_appendonly_at_run_time_keeps_redis_from_starting_empty(tmp_path: Path) -> None:
     with running(tmp_path) as ours:
         ours.client.call_all([("SET", "k", 1), ("CONFIG", "SET", "appendonly", "yes")])

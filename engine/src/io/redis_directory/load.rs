@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use piccolo_os::sync_directory;
 
+use super::aof::Aof;
 use super::error::{RedisDirectoryError, at};
 use super::if_exists;
 use super::markers::{LOADED, LOADING};
@@ -23,6 +24,8 @@ pub(in crate::io) struct PendingLoad {
     /// The data directory, and whether it skips WAL fsyncs. `None` without persistence.
     pub(super) directory: Option<(PathBuf, Arc<AtomicBool>)>,
     pub(super) loader: DumpLoader,
+    /// Blocks Redis only after the load, so that it can start again if the load fails.
+    pub(super) aof: Option<Aof>,
 }
 
 pub(in crate::io) type DumpLoad = ClientThread<Result<(), RedisDirectoryError>>;
@@ -33,7 +36,7 @@ impl PendingLoad {
     }
 
     fn run(self, connect: ShardConnector) -> Result<(), RedisDirectoryError> {
-        let Self { dump, directory, loader } = self;
+        let Self { dump, directory, loader, aof } = self;
         tracing::info!("loading {}: clients wait until that is done", dump.display());
         // With `--sync always`, each collection would wait for an fsync. None is needed, since a
         // crash erases the directory.
@@ -47,6 +50,7 @@ impl PendingLoad {
             sync_segments(&path).map_err(at(&path))?;
             skips_fsyncs.store(false, SeqCst);
             sync_segments(&path).map_err(at(&path))?;
+            aof.inspect(Aof::block_redis);
             fs::rename(path.join(LOADING), path.join(LOADED))
                 .and_then(|()| sync_directory(&path))
                 .map_err(at(&path))?;
