@@ -66,9 +66,12 @@ pub(super) fn run(sides: &Sides, options: Options, out: &mut dyn Write) -> Resul
     if session.copier.has_dropped_content_types {
         writeln!(out, "dropped the content types of strings").unwrap_or_default();
     }
+    // A cache loses writes with each node that fails.
+    let content =
+        if session.source_info.is_cache() { "key of the cache" } else { "acknowledged write" };
     let line = format!(
-        "cut-over complete: {} has every acknowledged write ({scope}), so point the clients at \
-         it; the source stays read-only",
+        "cut-over complete: {} has every {content} ({scope}), so point the clients at it; the \
+         source stays read-only",
         sides.target
     );
     writeln!(out, "{line}").unwrap_or_default();

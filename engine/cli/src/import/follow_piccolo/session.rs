@@ -46,7 +46,7 @@ pub(super) struct Session<'a> {
     sides: &'a Sides,
     options: Options,
     /// The source's `INFO` at the start.
-    source_info: Info,
+    pub(super) source_info: Info,
     lock: TargetLock,
     pub(super) copier: Copier,
     audit: Audit,
