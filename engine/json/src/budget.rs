@@ -48,6 +48,8 @@ pub struct Budget {
     spent_units: usize,
     /// The memory of intermediate results. Whatever frees some restores the earlier value.
     pub(crate) kept_bytes: usize,
+    /// The part of that memory which holds the changes of earlier batches.
+    changed_bytes: usize,
     /// The limit on that memory which the node's memory limit sets.
     kept_bytes_max: Option<usize>,
 }
@@ -154,6 +156,7 @@ impl Budget {
     /// The budget is spent.
     pub fn spend_on_changes(&mut self, changes: &Changes) -> Result<(), WorkError> {
         self.spend_extra(changes.written_bytes() / WRITTEN_BYTES_PER_UNIT)?;
+        self.changed_bytes += changes.written_bytes();
         self.keep(changes.written_bytes())
     }
 
@@ -213,9 +216,10 @@ impl Budget {
 
     /// Checks that `bytes` more would be within the limit of [`Self::within_memory`].
     pub(crate) fn check_free_memory(&self, bytes: usize) -> Result<(), WorkError> {
-        // One edit of each value always fits, and so does a changed copy of the document.
-        let excess = bytes.saturating_sub(self.input_bytes / VALUE_BYTES_MIN * EDIT_BYTES)
-            + self.kept_bytes.saturating_sub(2 * self.input_bytes);
+        // One match or edit of each value always fits, and so do changes of twice the document.
+        let matched_bytes = self.kept_bytes.saturating_sub(self.changed_bytes) + bytes;
+        let excess = matched_bytes.saturating_sub(self.input_bytes / VALUE_BYTES_MIN * EDIT_BYTES)
+            + self.changed_bytes.saturating_sub(2 * self.input_bytes);
         if self.kept_bytes_max.is_some_and(|bytes_max| excess > bytes_max) {
             return Err(WorkError::ExceedsFreeMemory);
         }
