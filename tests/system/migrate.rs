@@ -225,7 +225,9 @@ fn calls_beyond_the_limit_wait_and_disconnected_clients_free_their_connections()
     };
     let (running, _waiting) = ([0, 1, 2, 3].map(start), start(4));
     assert!((0..4).all(|_| arrivals.recv_timeout(HANG_TIMEOUT).unwrap() < 4));
-    assert_eq!(call(other, "CLIENT KILL TYPE normal"), Reply::Integer(5));
+    // The running calls are not canceled, and may yet delete their keys.
+    other.send(&command(&words("CLIENT KILL TYPE normal"))).unwrap();
+    assert!(other.receive().unwrap().error().is_some_and(|it| it.starts_with("UNKNOWN")));
     let mut later = [5, 6, 7, 8].map(start);
     assert!(arrivals.try_recv().is_err());
     drop(running);

@@ -174,7 +174,9 @@ fn a_write_that_outlasts_the_pause_of_a_final_save_is_closed_without_a_reply() {
         (0..100).for_each(|_| node.wait(1));
         assert_eq!(node.reply(node.client), "+PONG", "{line}");
         let connection = node.shards[0].clients.connections.get(node.client);
-        assert!(connection.is_none_or(|it| it.is_closing && !it.awaits_replies()), "{line}");
+        let is_closed = connection.is_none_or(|it| it.is_closing && !it.awaits_replies());
+        // A transaction checks the pause again, and so waits.
+        assert_eq!(is_closed, !line.starts_with("MSETNX"), "{line}");
         node.client = connect(&mut node.shards[0]);
         assert_eq!(node.call("EXISTS k k1"), ":0", "{line}");
     }
