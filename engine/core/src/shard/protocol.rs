@@ -12,6 +12,7 @@
 //! | [`backup`] | the requests of backups and restores |
 //! | [`direct`] | the requests for one particular shard |
 //! | [`replica`] | the messages between replicas |
+//! | [`loss`] | the channels whose messages may be lost |
 //! | [`answer`], [`failure`] | the answers to all requests, and the causes of errors |
 //! | [`native`] | those answers as native clients get them |
 //! | [`codec`], [`fields`] | the encoding: a RESP array of a name and the fields |
@@ -24,6 +25,7 @@ pub(crate) mod direct;
 pub(crate) mod failure;
 pub(crate) mod fields;
 pub(crate) mod internal;
+pub(crate) mod loss;
 pub(crate) mod message;
 pub(crate) mod native;
 pub(crate) mod replica;

@@ -31,9 +31,9 @@ impl Listener {
     }
 }
 
-/// Crashes and restarts one of four nodes, while clients of all nodes publish in transactions across
-/// slots to `channel`, where `#` stands for a number. Returns the most disconnects that a listener
-/// with each command has had at a healthy node.
+/// Crashes and restarts one of four nodes, while clients of all nodes publish in transactions
+/// across slots to `channel`, where `#` stands for a number. Returns the most disconnects that a
+/// listener with each command has had at a healthy node.
 fn disconnects<const N: usize>(
     (seed, unknown_features): (u64, u64),
     channel: &str,

@@ -15,13 +15,13 @@ use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::{Key, KeyEvent};
 use slab::Slab;
 
-use super::losses::Loss;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::work::{Requester, ReturnAddress};
 use crate::shard::protocol::answer::Answer;
 use crate::shard::protocol::fields::{Leadership, Leaderships};
+use crate::shard::protocol::loss::Loss;
 use crate::shard::replicas::observer::Transfer;
 use crate::shard::transport::ConnectionId;
 use crate::simulation::Path;

@@ -23,10 +23,10 @@ use piccolo_schema::time::{Moment, UnixMillis};
 
 use super::all_support;
 use super::time::{AttemptTime, TimeChoice};
-use crate::shard::features::pubsub::losses::Loss;
 use crate::shard::features::transactions::leader::KEPT_LOCKS_TIME_MIN;
 use crate::shard::protocol::failure::{Cause, Failure, Reason};
 use crate::shard::protocol::fields::Leadership;
+use crate::shard::protocol::loss::Loss;
 use crate::shard::protocol::message;
 use crate::shard::protocol::slot_request::{SlotRequest, is_error};
 use crate::shard::protocol::step::{

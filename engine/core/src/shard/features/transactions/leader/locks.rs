@@ -15,7 +15,7 @@ use super::hidden_keys::HiddenKey;
 use super::pending_writes::PendingWrites;
 use super::replace::{GuessedTime, Savepoint};
 use crate::shard::features::leader::Replicas;
-use crate::shard::features::pubsub::losses::Loss;
+use crate::shard::protocol::loss::Loss;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::local_slot::{LocalSlot, TransitionState};
 
