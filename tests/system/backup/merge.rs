@@ -152,7 +152,7 @@ fn a_merge_that_lacks_memory_evicts_nothing() {
     fill(&mut client, 2000);
     call(&mut client, "CONFIG SET maxmemory 4mb maxmemory-policy allkeys-lru");
     let (status, output) = run(restore(&file, node.client).args(["--replace", "--wait=0"]));
-    assert!(status.code() == Some(1) && output.contains("raise its maxmemory"), "{output}");
+    assert!(status.code() == Some(1) && output.contains("--max-memory"), "{output}");
     assert_filled(&mut client, 2000);
 }
 

@@ -73,4 +73,4 @@ def test_a_value_that_is_too_long_names_the_setting_of_redis(source, valkey, wri
 def test_a_full_target_gets_advice_that_fits_redis(source, valkey):
     send(source, "SET a 1")
     send(valkey, "CONFIG SET maxmemory 1")
-    run(command(source, valkey, "--wait=0"), 1, "(it is full: raise its maxmemory)")
+    run(command(source, valkey, "--wait=0"), 1, "(it is full: raise its maxmemory")

@@ -284,7 +284,8 @@ fn transient_error(reply: &[u8]) -> Option<AttemptError> {
     use ServerError::{Busy, ClusterDown, Disk, Loading, MasterDown, OutOfMemory, TryAgain};
     Some(AttemptError::Transient(match ServerError::of_reply(reply)? {
         OutOfMemory { has_advice: false } => {
-            status_or_error_text(reply) + " (it is full: raise its maxmemory)"
+            status_or_error_text(reply)
+                + " (it is full: raise its maxmemory; for Piccolo, raise --max-memory or add nodes)"
         }
         // The server's message advises against retrying the write, which is harmless here.
         ServerError::OutcomeUnknown => "one of its nodes did not answer a write".to_owned(),
