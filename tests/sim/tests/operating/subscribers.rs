@@ -79,7 +79,9 @@ fn a_crash_disconnects_only_the_subscribers_of_lost_messages_and_only_once() {
     let name = "a_crash_disconnects_only_the_subscribers_of_lost_messages_and_only_once";
     for_seeds(name, 0..6, |seed| {
         let affected = ["SUBSCRIBE jobs", "PSUBSCRIBE j?bs", "SUBSCRIBE __keyevent@0__:set"];
-        assert_eq!(disconnects((seed, 0), "jobs", affected), [1; 3]);
+        // The crash may come between two transactions, and then loses only keyspace events.
+        let counts = disconnects((seed, 0), "jobs", affected);
+        assert!(matches!(counts, [1, 1, 1] | [0, 0, 1]), "{counts:?}");
         let others = ["SUBSCRIBE jobs2", "PSUBSCRIBE chat*", "SSUBSCRIBE jobs"];
         assert_eq!(disconnects((seed, 0), "jobs", others), [0; 3]);
     });

@@ -61,6 +61,9 @@ const BUDGET_BYTES_PER_ROUND: usize = 256;
 /// The least time between two disconnects for missed notifications. One failure causes thousands of
 /// elections, and a client that is disconnected for each would give up.
 const MISSED_EVENTS_INTERVAL: Duration = Duration::from_secs(5);
+/// The slots of a crashed node begin their elections within this time. A subscriber that is
+/// disconnected earlier would be disconnected again for the later ones.
+const FAILOVER_SPREAD: Duration = Duration::from_millis(400);
 
 /// Gives the running task access to its shard, with the state of messaging.
 pub(crate) fn with_messaging<R>(access: impl FnOnce(&mut Messaging, &mut ShardIo<'_>) -> R) -> R {
@@ -109,8 +112,8 @@ pub(crate) struct Messaging {
     recent_losses: RecentLosses,
     /// The time of the latest lost keyspace notification whose subscribers are still to be closed.
     lost_events_at: Option<Moment>,
-    /// When the subscribers of keyspace notifications were last closed for missed events.
-    event_subscribers_closed_at: Option<Moment>,
+    /// Until when no subscriber is disconnected for them.
+    next_event_close_at: Moment,
 }
 
 impl Messaging {
@@ -331,17 +334,20 @@ impl Messaging {
     }
 
     fn on_lost_events(&mut self, io: &mut ShardIo<'_>, age: Duration) {
-        self.lost_events_at = self.lost_events_at.max(Some(time_of(io, age)));
+        let at = time_of(io, age);
+        if self.lost_events_at.is_none() {
+            self.next_event_close_at = self.next_event_close_at.max(at + FAILOVER_SPREAD);
+        }
+        self.lost_events_at = self.lost_events_at.max(Some(at));
         self.close_event_subscribers_if_due(io);
     }
 
     /// Cuts off the subscribers of keyspace notifications if some were lost, at most every 5 s.
     fn close_event_subscribers_if_due(&mut self, io: &mut ShardIo<'_>) {
-        let is_long_ago = |at| io.now().since(at) >= MISSED_EVENTS_INTERVAL;
-        if self.event_subscribers_closed_at.is_none_or(is_long_ago)
+        if io.now() >= self.next_event_close_at
             && let Some(at) = self.lost_events_at.take()
         {
-            self.event_subscribers_closed_at = Some(io.now());
+            self.next_event_close_at = io.now() + MISSED_EVENTS_INTERVAL;
             self.close_subscribers_of(io, Loss::of_events(at));
         }
     }
