@@ -196,6 +196,9 @@ impl Startup {
         if let (Some(first), Some(second)) = (&config.requirepass, &given.alternate_password) {
             shard_counters[0].users().set_alternate_password(first.as_bytes(), second.as_bytes());
         }
+        if let Some(name) = &given.cluster_name {
+            shard_counters[0].users().set_cluster_name(name);
+        }
         let poll = mio::Poll::new().map_err(ServeError::System)?;
         let waker = ThreadWaker::new(poll.registry()).map_err(ServeError::System)?;
         Ok(Self {

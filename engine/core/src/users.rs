@@ -48,6 +48,8 @@ pub struct SharedUsers {
     pub settings: SharedSettings,
     /// Set with `--cache`. It is here because every driver passes the users to its node.
     pub(crate) cache: OnceLock<Arc<SharedCache>>,
+    /// `--cluster-name`, which is here for the same reason.
+    cluster_name: OnceLock<String>,
     /// False while the cluster has no users, so that shards have nothing to check.
     is_active: AtomicBool,
     /// Counts the changes of the table and of `has_members`.
@@ -76,6 +78,7 @@ impl Default for SharedUsers {
             audit,
             settings: SharedSettings::default(),
             cache: OnceLock::new(),
+            cluster_name: OnceLock::new(),
             is_active: false.into(),
             generation: 0.into(),
             confirmed_until: Moment::NEVER.0.into(),
@@ -116,6 +119,18 @@ impl SharedUsers {
         if password != alternate {
             self.password_pair.get_or_init(|| [password, alternate].map(Sha256::of));
         }
+    }
+
+    /// Records `--cluster-name`. Call it once, before the shards start.
+    #[doc(hidden)]
+    pub fn set_cluster_name(&self, name: &str) {
+        self.cluster_name.get_or_init(|| name.to_owned());
+    }
+
+    /// The node's `--cluster-name`, if it has one.
+    #[doc(hidden)]
+    pub fn cluster_name(&self) -> Option<&str> {
+        self.cluster_name.get().map(String::as_str)
     }
 
     /// The current users.

@@ -425,6 +425,7 @@ fn parse_errors_give_a_valid_example() {
         "service-account-dir",
         "join",
         "name",
+        "cluster-name",
         "zone",
         "host",
         "requirepass",

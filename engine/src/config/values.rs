@@ -96,6 +96,12 @@ pub(super) fn sentinel_name(text: &str) -> Result<String, &'static str> {
         .ok_or("write 1 to 64 printable ASCII characters without spaces, such as mymaster")
 }
 
+pub(super) fn cluster_name(text: &str) -> Result<String, &'static str> {
+    piccolo_gossip::check_name(text)
+        .map(|()| text.to_owned())
+        .or(Err("write 1 to 64 printable ASCII characters without spaces, such as production"))
+}
+
 pub(super) fn worker(text: &str) -> Result<WorkerName, String> {
     WorkerName::new(&shortened_name(text)).map_err(|fault| format!("the name {fault}"))
 }
