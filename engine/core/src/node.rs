@@ -535,6 +535,7 @@ impl Node {
         if was != Some(member.state) && !self.state.is_standalone {
             let how = match member.state {
                 _ if member.has_stopped() => "is stopped".to_owned(),
+                State::Leaving if member.returns => "is stopping".to_owned(),
                 State::Left => "has left".to_owned(),
                 state => format!("is {}", state.as_str()),
             };

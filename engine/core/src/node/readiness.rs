@@ -39,7 +39,7 @@ impl Node {
         } else if !self.state.gossip.cluster().is_some() {
             Some("no cluster found yet".into())
         } else if self.state.is_leaving {
-            Some("leaving".into())
+            Some(if self.state.gossip.me().returns { "stopping" } else { "leaving" }.into())
         } else if self.polling.is_loading_dump {
             Some("loading an RDB file".into())
         } else if self.links.has_stalled_shard {
