@@ -36,6 +36,8 @@ struct Datagram {
     confirmRollback @23 :Void; # the reply to `rolledBack`, repeated while the sender runs
     reportRequest @25 :Id; # a member whose heartbeats do not reach the sender (feature bit 56)
     relayedReport @26 :RelayedReport; # the answer, only from a node that these heartbeats reach
+    leaveRequest @27 :LeaveRequest; # `piccolo leave NAME` (feature bit 59)
+    leaveAnswer @28 :LeaveAnswer;
   }
   locator @24 :Data;       # with `welcome`: the cluster's key groups and single-slot databases, as
                            # two lists with a space between them; absent for "none none"
@@ -139,6 +141,39 @@ struct Report {
 struct RelayedReport {
   member @0 :Id;
   report @1 :Report;
+}
+
+# An operator's request, which the sender passes on to the member that it names.
+struct LeaveRequest {
+  number @0 :UInt64;       # random; echoed in the answer
+  action @1 :Action;
+  changeCount @2 :UInt64;  # `start` and `cancel` count only if the receiver has handled this many
+  proof @3 :Data;          # an HMAC-SHA-256 with the sender's admin token, if it has one
+
+  enum Action {
+    query @0;
+    watch @1;              # the receiver delays its exit until it has sent the outcome
+    start @2;
+    cancel @3;
+  }
+}
+
+struct LeaveAnswer {
+  number @0 :UInt64;
+  outcome @1 :Outcome;
+  changeCount @2 :UInt64;
+  leaving @3 :Bool;        # the sender is leaving or stopping, and the other fields are set
+  slotsLeft @4 :UInt32;
+  slotsWithoutOtherReplica @5 :UInt32;
+  staysMember @6 :Bool;
+  finished @7 :Bool;
+  blockedBecause @8 :Text;
+
+  enum Outcome {
+    done @0;
+    stale @1;              # repeat the request with this `changeCount`
+    denied @2;             # the request lacks proof of the admin token
+  }
 }
 
 struct Support {

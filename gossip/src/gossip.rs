@@ -14,6 +14,7 @@ mod failure_detection;
 mod heartbeat;
 mod join;
 mod leave;
+mod leave_relay;
 mod locator;
 mod merge;
 mod rejoin;
@@ -48,6 +49,7 @@ use crate::pending_join::PendingJoin;
 use crate::protocol::auth::{Authenticator, Keys};
 use crate::protocol::cipher::Salt;
 use crate::protocol::clock::ClockReading;
+use crate::protocol::leave::LeaveMessage;
 use crate::protocol::message::{Body, Message};
 use crate::protocol::node_report::NodeReport;
 use crate::protocol::reject::Reject;
@@ -186,6 +188,8 @@ pub struct Gossip {
     last_report_request: Option<(NodeId, NodeId)>,
     /// The member and the report in the latest answer to such a request.
     last_relayed_report: Option<(NodeId, Box<NodeReport>)>,
+    /// The latest leave request or answer, and its sender.
+    last_leave_message: Option<(NodeId, LeaveMessage)>,
     /// The sender and the clock reading of the latest heartbeat reply, if it had a reading.
     last_reply_clock: Option<(NodeId, ClockReading)>,
     /// The sender of the latest heartbeat reply, if its grant was a long one.
@@ -261,6 +265,7 @@ impl Gossip {
             last_request_report: None,
             last_report_request: None,
             last_relayed_report: None,
+            last_leave_message: None,
             last_reply_clock: None,
             last_long_grant: None,
         })

@@ -41,6 +41,8 @@ pub use protocol::auth::{AUTH_BYTES, AuthFault, KeyFault, Keys};
 pub use protocol::clock::ClockReading;
 pub use protocol::home::HomeReport;
 pub use protocol::hot_slots::{HotSlotReport, SlotList};
+#[doc(hidden)]
+pub use protocol::leave::{LeaveAction, LeaveAnswer, LeaveMessage, LeaveRequest, LeaveResult};
 pub use protocol::message::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
 pub use protocol::node_report::NodeReport;
 pub use protocol::reject::{Malformed, Reject};

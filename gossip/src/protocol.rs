@@ -6,6 +6,7 @@ pub(crate) mod clock;
 pub(crate) mod envelope;
 pub(crate) mod home;
 pub(crate) mod hot_slots;
+pub(crate) mod leave;
 pub(crate) mod message;
 pub(crate) mod node_report;
 pub(crate) mod reject;

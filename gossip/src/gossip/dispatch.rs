@@ -91,13 +91,16 @@ impl Gossip {
     }
 
     /// Routes a message by whether sender and receiver are in a cluster, and in the same one.
-    /// Rejects everything once this node has stopped.
+    /// Once this node has stopped, rejects all but leave requests and their answers.
     pub(super) fn dispatch(
         &mut self,
         now: Moment,
         from: SocketAddr,
         message: Message,
     ) -> Result<(), Reject> {
+        if let Body::Leave(leave) = &message.body {
+            return self.receive_leave_message(&message, leave);
+        }
         if self.phase == LifecyclePhase::Stopped {
             return Err(Reject::Stopped);
         }
@@ -309,6 +312,7 @@ impl Gossip {
             | Body::Refuse(_)
             | Body::RefuseName(_)
             | Body::ConfirmRollback
+            | Body::Leave(_)
             | Body::MembershipClaim(_) => {}
         }
     }

@@ -7,6 +7,7 @@ use piccolo_schema::locator::{Locator, LocatorRequest};
 use piccolo_schema::time::Moment;
 
 use super::clock::ClockReading;
+use super::leave::LeaveMessage;
 use super::node_report::NodeReport;
 use super::report::Report;
 use crate::member::{Member, State};
@@ -100,6 +101,8 @@ pub(crate) enum Body {
     ReportRequest(NodeId),
     /// The answer: the report of a member whose heartbeats reach the sender.
     RelayedReport { member: NodeId, report: Box<NodeReport> },
+    /// An operator's request to leave, or its answer.
+    Leave(LeaveMessage),
 }
 
 /// A join request, with the sender's Paxos state for the bootstrap.

@@ -13,6 +13,7 @@ use piccolo_schema::peer_capnp::id;
 use piccolo_schema::time::Moment;
 
 use super::clock::ClockReading;
+use super::leave::{LeaveAnswer, LeaveMessage, LeaveRequest};
 use super::message::{
     Ballot, Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Join, Message, Refusal,
 };
@@ -171,6 +172,8 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
             write_id(to.reborrow().init_member(), member.0);
             report.write(to.init_report());
         }
+        Body::Leave(LeaveMessage::Request(ref request)) => request.write(to.init_leave_request()),
+        Body::Leave(LeaveMessage::Answer(ref answer)) => answer.write(to.init_leave_answer()),
         Body::ShortHeartbeat { pair_tag, ref beat, clock, ref report, is_grant_long } => {
             let mut to = to.init_beat();
             to.set_long_grant(is_grant_long);
@@ -398,6 +401,8 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
             let report = Box::new(NodeReport::read(relayed.get_report()?));
             Body::RelayedReport { member: NodeId(read_id(relayed.get_member()?)), report }
         }
+        Which::LeaveRequest(it) => Body::Leave(LeaveMessage::Request(LeaveRequest::read(it?)?)),
+        Which::LeaveAnswer(it) => Body::Leave(LeaveMessage::Answer(LeaveAnswer::read(it?)?)),
         Which::Beat(beat) => read_short_heartbeat(beat?)?,
     })
 }

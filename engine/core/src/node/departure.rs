@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use piccolo_admin_api::status::LeaveProgress;
-use piccolo_gossip::{Member, State};
+use piccolo_gossip::{LeaveMessage, Member, State};
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use piccolo_text::plural::join_names;
 
@@ -95,6 +96,19 @@ impl Node {
             self.needs_view_refresh = true;
             self.drain_gossip_actions(now);
         }
+    }
+
+    /// Sends an operator's leave request, or its answer, to a member.
+    #[doc(hidden)]
+    pub fn send_leave_message(&mut self, now: Moment, to: NodeId, message: LeaveMessage) {
+        self.state.gossip.send_leave_message(to, message);
+        self.drain_gossip_actions(now);
+    }
+
+    /// Takes such a message, and its sender. Call it after each [`Self::receive`].
+    #[doc(hidden)]
+    pub fn take_leave_message(&mut self) -> Option<(NodeId, LeaveMessage)> {
+        self.state.gossip.take_leave_message()
     }
 
     /// How far this node's leave or shutdown has got; `None` unless one was requested.

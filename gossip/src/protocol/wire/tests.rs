@@ -94,6 +94,40 @@ fn every_message_round_trips() {
     assert_eq!(decode(&datagram), Ok(sent));
 }
 
+#[test]
+fn leave_messages_round_trip_in_the_smallest_datagram() {
+    use crate::{LeaveAction as Action, LeaveResult as Outcome};
+    let (number, change_count) = (u64::MAX, u64::MAX - 1);
+    let request = |action| LeaveRequest { number, action, change_count, proof: vec![7; 32] };
+    let answer = |result, reason: String| LeaveAnswer {
+        number,
+        result,
+        change_count,
+        is_leaving: true,
+        slots_left: 3,
+        slots_without_other_replica: 2,
+        stays_member: result == Outcome::Done,
+        is_finished: result == Outcome::Stale,
+        blocked_because: Some(reason),
+    };
+    let round_trip = |leave| {
+        let from_name = "n".repeat(NAME_BYTES_MAX);
+        let sent = Message { from_name, ..message(Body::Leave(leave), Vec::new()) };
+        let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
+        assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
+        decode(&datagram).unwrap().body
+    };
+    for action in [Action::Query, Action::Watch, Action::Start, Action::Cancel] {
+        let sent = LeaveMessage::Request(request(action));
+        assert_eq!(round_trip(sent.clone()), Body::Leave(sent));
+    }
+    for result in [Outcome::Done, Outcome::Stale, Outcome::Denied] {
+        let [sent, cut] =
+            [2000, 400].map(|it| LeaveMessage::Answer(answer(result, "x".repeat(it))));
+        assert_eq!(round_trip(sent), Body::Leave(cut));
+    }
+}
+
 /// These messages carry no updates, so the report may fill the datagram.
 #[test]
 fn the_largest_report_round_trips_in_the_smallest_datagram() {
