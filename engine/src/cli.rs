@@ -99,6 +99,8 @@ pub(crate) enum CommandLine {
     Restore(RestoreFlags),
     /// Decommission a node: it migrates its slots to other nodes and exits
     ///
+    /// With a NAME from `piccolo members`, --admin may be any node, or a load balancer.
+    ///
     /// Refused if the other nodes would then use more than 90 % of their --max-memory for keys that
     /// they cannot evict. To remove several nodes, name them all in one command: their keys then
     /// migrate only once.
@@ -124,7 +126,8 @@ pub(crate) enum CommandLine {
     ///
     /// Shows what would be lost, and asks for confirmation. A slot with a surviving replica resumes
     /// from it, and may lack the latest writes. A slot with none is recreated empty. If the dead
-    /// members can be restarted under their names, do that instead.
+    /// members can be restarted under their names, do that instead. Refused if one of them answers
+    /// this machine at its admin port.
     ///
     /// A transaction across slots is left half done only if one of its slots loses committed data.
     Recover(RecoverFlags),

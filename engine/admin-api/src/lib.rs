@@ -25,7 +25,11 @@ mod deprecated;
 pub mod differences;
 pub mod forecast;
 pub mod health;
+#[doc(hidden)]
+pub mod identity;
 pub mod leaders;
+#[doc(hidden)]
+pub mod leave;
 pub mod locator;
 pub mod recovery;
 pub mod refusal;

@@ -9,6 +9,7 @@ use hyper::header::{
 };
 use hyper::{Request, StatusCode};
 use piccolo_admin_api::Token;
+use piccolo_admin_api::identity::IDENTITY_PATH;
 use piccolo_admin_api::status::MemberStatus;
 use piccolo_http::{bearer, host};
 
@@ -59,6 +60,8 @@ impl Access {
         }
         match &self.token {
             _ if self.open_probes && PROBE_PATHS.contains(&path) => None,
+            // It only confirms what the client knows, and `piccolo recover` sends it no token.
+            _ if path == IDENTITY_PATH => None,
             // The page holds no data, and must load in order to prompt for the token.
             Some(_) if path == "/" => None,
             // Any `Host` is fine: a DNS rebinding page does not have the token.

@@ -2,9 +2,9 @@
 
 use hyper::StatusCode;
 use piccolo_admin_api::FORCE_REMOVAL_QUERY;
-use piccolo_admin_api::status::Status;
+use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_http::{percent, query};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::forecast::Forecast;
 use super::reply::{Reply, accept, json, problem};
@@ -15,10 +15,8 @@ use super::view::Diagnostics;
 const NO_CLUSTER_MESSAGE: &str = "this node is in no cluster yet, and holds no data: to stop it, \
     send SIGTERM";
 
-/// Why a leave is refused if no other live member can take the keys.
-const NO_LIVE_PEER_MESSAGE: &str = "no other live member can take over the keys: retry once one is \
-    alive (see `piccolo members`); to stop this node anyway, send SIGTERM, which loses its keys \
-    unless it has a --data-dir";
+pub(super) const CANNOT_CANCEL_MESSAGE: &str =
+    "is stopping, or has left already: start it again once it exits";
 
 /// Replies with the forecast for a leave of the members in `?leave=`.
 pub(super) fn forecast(query: Option<&str>, status: &Status, diagnostics: &Diagnostics) -> Reply {
@@ -31,11 +29,12 @@ pub(super) fn forecast(query: Option<&str>, status: &Status, diagnostics: &Diagn
         };
         names.push(member.name.clone());
     }
-    refuse_lone_node(status)
-        .filter(|_| status.cluster.is_none() || names.contains(&status.name))
-        .unwrap_or_else(|| {
-            json(StatusCode::OK, &Forecast::of(status, diagnostics).after_leave(&names))
-        })
+    match lone_node_refusal(&status.name, status) {
+        Some(reason) if status.cluster.is_none() || names.contains(&status.name) => {
+            problem(StatusCode::CONFLICT, &reason)
+        }
+        _ => json(StatusCode::OK, &Forecast::of(status, diagnostics).after_leave(&names)),
+    }
 }
 
 /// Asks the reactor to decommission this node, unless it is leaving already, and replies 202.
@@ -46,23 +45,38 @@ pub(super) fn start(
     diagnostics: &Diagnostics,
     requests: &Requests,
 ) -> Reply {
-    let mut reply = json!({ "leaving": status.name });
     if status.leaving {
-        return json(StatusCode::ACCEPTED, &reply);
+        return json(StatusCode::ACCEPTED, &json!({ "leaving": status.name }));
     }
-    if let Some(refusal) = refuse_lone_node(status) {
-        return refusal;
+    match check(&status.name, query, status, diagnostics) {
+        Ok(reply) => accept(requests, AdminRequest::Leave, &reply),
+        Err(reason) => problem(StatusCode::CONFLICT, &reason),
     }
-    if query != Some(FORCE_REMOVAL_QUERY) {
-        let names = std::slice::from_ref(&status.name);
-        let forecast = Forecast::of(status, diagnostics).after_leave(names);
+}
+
+/// The body of the reply if the member `name` may start to leave, or else the reason.
+pub(super) fn check(
+    name: &str,
+    query: Option<&str>,
+    status: &Status,
+    diagnostics: &Diagnostics,
+) -> Result<Value, String> {
+    if let Some(reason) = lone_node_refusal(name, status) {
+        return Err(reason);
+    }
+    let mut reply = json!({ "leaving": name });
+    if !is_forced(query) {
+        let forecast = Forecast::of(status, diagnostics).after_leave(&[name.to_owned()]);
         if let Some(reason) = forecast.refused_because {
-            let detail = format!("{reason}; --force (HTTP: ?force=true) starts the leave anyway");
-            return problem(StatusCode::CONFLICT, &detail);
+            return Err(format!("{reason}; --force (HTTP: ?force=true) starts the leave anyway"));
         }
         reply["warnings"] = forecast.warnings.into();
     }
-    accept(requests, AdminRequest::Leave, &reply)
+    Ok(reply)
+}
+
+pub(super) fn is_forced(query: Option<&str>) -> bool {
+    query.is_some_and(|query| query.split('&').any(|pair| pair == FORCE_REMOVAL_QUERY))
 }
 
 /// Asks the reactor to cancel this node's leave, if there is one, and replies 202. Replies 409 if
@@ -71,15 +85,22 @@ pub(super) fn cancel(status: &Status, requests: &Requests) -> Reply {
     if requests.is_stopping()
         || status.departure.as_ref().is_some_and(|it| it.finished || it.stays_member)
     {
-        let detail = "this node is stopping, or has left already: start it again once it exits";
-        return problem(StatusCode::CONFLICT, detail);
+        return problem(StatusCode::CONFLICT, &format!("this node {CANNOT_CANCEL_MESSAGE}"));
     }
     accept(requests, Request::CancelLeave, &json!({ "staying": status.name }))
 }
 
-fn refuse_lone_node(status: &Status) -> Option<Reply> {
+fn lone_node_refusal(name: &str, status: &Status) -> Option<String> {
     if status.cluster.is_none() {
-        return Some(problem(StatusCode::CONFLICT, NO_CLUSTER_MESSAGE));
+        return Some(NO_CLUSTER_MESSAGE.into());
     }
-    (!status.has_live_peer()).then(|| problem(StatusCode::CONFLICT, NO_LIVE_PEER_MESSAGE))
+    let mut others = status.members.iter().filter(|member| member.name != name);
+    let subject = if name == status.name { "this node" } else { name };
+    (!others.any(|it| matches!(it.state, MemberState::Joining | MemberState::Alive))).then(|| {
+        format!(
+            "no other live member can take over the keys: retry once one is alive (see `piccolo \
+             members`); to stop {subject} anyway, send SIGTERM, which loses its keys unless it has \
+             a --data-dir"
+        )
+    })
 }

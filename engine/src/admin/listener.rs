@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::access::{Access, TokenRequired};
+use super::leave_relay::{self, NamedLeave};
 use super::metrics::Metrics;
 use super::reply::{Reply, encode_problem};
 use super::requests::Requests;
@@ -195,8 +196,15 @@ impl AdminServerState {
             self.view.refresh(&self.requests).await;
         }
         let refusal = self.access.borrow().refusal(request, from.ip(), &self.view.status().members);
-        refusal
-            .unwrap_or_else(|| routes::answer(request, &self.view, &self.requests, &self.metrics))
+        if let Some(refusal) = refusal.or_else(|| routes::refusal(request)) {
+            return refusal;
+        }
+        let (view, requests) = (&*self.view, &*self.requests);
+        let Some(action) = leave_relay::action_of(request) else {
+            return routes::answer(request, view, requests, &self.metrics);
+        };
+        let (query, token) = (request.uri().query(), self.access.borrow().token.clone());
+        NamedLeave { action, query, view, requests, token }.answer().await
     }
 
     /// Answers the HTTP requests of one connection until it closes, times out or the server stops.

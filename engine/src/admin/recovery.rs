@@ -1,14 +1,32 @@
-//! Starts a recovery after a quorum loss.
+//! Previews and starts a recovery after a quorum loss.
 
 use hyper::StatusCode;
+use piccolo_admin_api::identity::IdentifiableMembers;
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_http::{percent, query};
+use serde::Serialize;
 use serde_json::json;
 
-use super::reply::{Reply, accept, problem};
+use super::reply::{Reply, accept, json, problem};
 use super::requests::{AdminRequest, Requests};
+use super::view::{Diagnostics, View};
 
 pub use crate::deprecated::admin_recovery::*;
+
+/// Replies with the effect of removing the dead members.
+pub(super) fn preview(view: &View, diagnostics: &Diagnostics) -> Reply {
+    #[derive(Serialize)]
+    struct Body {
+        #[serde(flatten)]
+        preview: piccolo_admin_api::recovery::RecoveryReply,
+        #[serde(flatten)]
+        members: IdentifiableMembers,
+    }
+    let preview = view.recovery_preview();
+    let mut identifiable = preview.dead.clone();
+    identifiable.retain(|name| !diagnostics.members_before_0_7.contains(name));
+    json(StatusCode::OK, &Body { preview, members: IdentifiableMembers { identifiable } })
+}
 
 /// Asks the reactor to remove the members that `query` names, and replies 202; 409 unless all are
 /// dead. Naming them ensures that no member is removed that died after the operator saw the

@@ -4,10 +4,16 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use crossbeam_queue::ArrayQueue;
+use piccolo_gossip::{LeaveAnswer, LeaveMessage};
+use piccolo_schema::ids::NodeId;
+use tokio::sync::broadcast;
 
 /// Capacity of the queue. Requests are rare and idempotent, so one would do; a few more cover
 /// clients that retry.
 pub const REQUESTS_MAX: usize = 16;
+
+/// A request that falls further behind the answers of other members misses some, and is repeated.
+const LEAVE_ANSWERS_MAX: usize = 64;
 
 /// An operation that only the reactor can perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +36,7 @@ pub enum AdminRequest {
 pub(crate) enum Request {
     Admin(AdminRequest),
     CancelLeave,
+    SendLeaveMessage(NodeId, LeaveMessage),
 }
 
 impl From<AdminRequest> for Request {
@@ -43,6 +50,8 @@ pub struct Requests {
     queue: ArrayQueue<Request>,
     /// The node was told to stop, which the status of a leaving node does not show.
     is_stopping: AtomicBool,
+    /// The answers to `SendLeaveMessage`, and their senders.
+    leave_answers: broadcast::Sender<(NodeId, LeaveAnswer)>,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -52,6 +61,7 @@ impl Requests {
         Self {
             queue: ArrayQueue::new(REQUESTS_MAX),
             is_stopping: false.into(),
+            leave_answers: broadcast::Sender::new(LEAVE_ANSWERS_MAX),
             wake: Box::new(wake),
         }
     }
@@ -72,6 +82,15 @@ impl Requests {
     /// As [`Self::push`], for any request.
     pub(crate) fn submit(&self, request: Request) -> Result<(), Request> {
         self.queue.push(request).inspect(|()| (self.wake)())
+    }
+
+    pub(super) fn subscribe_to_leave_answers(&self) -> broadcast::Receiver<(NodeId, LeaveAnswer)> {
+        self.leave_answers.subscribe()
+    }
+
+    /// Passes a member's answer to the requests that wait, if there are any.
+    pub(crate) fn on_leave_answer(&self, from: NodeId, answer: LeaveAnswer) {
+        drop(self.leave_answers.send((from, answer)));
     }
 
     /// Records that the node will exit, so that its leave can no longer be canceled.

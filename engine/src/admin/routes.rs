@@ -3,6 +3,8 @@
 use hyper::body::Body;
 use hyper::{Method, Request, StatusCode};
 use piccolo_admin_api::health::{ExtendedClusterReply, ExtendedMovesReply, MovesReply};
+use piccolo_admin_api::identity::IDENTITY_PATH;
+use piccolo_admin_api::leave::{CANCEL_PATH, DEPARTURE_PATH, START_PATH};
 use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::service::SERVING_PROBE_PATH;
 use piccolo_admin_api::status::{MemberState, Status};
@@ -20,7 +22,7 @@ use super::requests::{AdminRequest, Requests};
 use super::settings::{self, SET_PATH, UNSET_PATH};
 use super::tls::OverTls;
 use super::view::View;
-use super::{access, discovery, leave, page, recovery};
+use super::{access, discovery, identity, leave, page, recovery};
 
 pub use crate::deprecated::admin_routes::*;
 
@@ -35,8 +37,8 @@ pub fn answer(
     requests: &Requests,
     metrics: &Metrics,
 ) -> Reply {
-    if request.body().size_hint().upper().is_none_or(|bytes| bytes > BODY_BYTES_MAX) {
-        return problem(StatusCode::PAYLOAD_TOO_LARGE, "the admin API takes no request body");
+    if let Some(reply) = refusal(request) {
+        return reply;
     }
     if let Some(reply) = handle_mutating_route(request, view, requests, metrics) {
         return reply;
@@ -49,6 +51,22 @@ pub fn answer(
         Method::GET | Method::HEAD => reply,
         _ => method_not_allowed("GET, HEAD"),
     }
+}
+
+/// Refuses a large body (413). On a route that changes state, also refuses a wrong method (405) and
+/// cross-origin requests (403).
+pub(super) fn refusal(request: &Request<impl Body>) -> Option<Reply> {
+    if request.body().size_hint().upper().is_none_or(|bytes| bytes > BODY_BYTES_MAX) {
+        return Some(problem(StatusCode::PAYLOAD_TOO_LARGE, "the admin API takes no request body"));
+    }
+    let Change { method, command, .. } = Change::at(request.uri().path())?;
+    if request.method().as_str() != method {
+        return Some(method_not_allowed(method));
+    }
+    access::is_cross_origin(request.headers()).then(|| {
+        let detail = format!("cross-origin requests cannot make changes: use `{command}`");
+        problem(StatusCode::FORBIDDEN, &detail)
+    })
 }
 
 /// A route that changes state.
@@ -66,8 +84,10 @@ impl<'a> Change<'a> {
         let member = path.strip_prefix("/v1/cluster/members/");
         let (method, command, event) = match path {
             _ if member.is_some() => ("DELETE", "piccolo remove", "remove"),
-            "/v1/node/leave" => ("POST", "piccolo leave", "leave"),
-            "/v1/node/leave/cancel" => ("POST", "piccolo leave --cancel", "leave-cancel"),
+            "/v1/node/leave" | START_PATH => ("POST", "piccolo leave", "leave"),
+            "/v1/node/leave/cancel" | CANCEL_PATH => {
+                ("POST", "piccolo leave --cancel", "leave-cancel")
+            }
             "/v1/cluster/recover" => ("POST", "piccolo recover", "recover"),
             "/v1/cluster/moves/pause" => ("POST", "piccolo moves pause", "moves-pause"),
             "/v1/cluster/moves/resume" => ("POST", "piccolo moves resume", "moves-resume"),
@@ -80,7 +100,9 @@ impl<'a> Change<'a> {
 
     /// The members that it removes and `--force`, or a setting and its value, separated by spaces.
     pub(super) fn arguments(&self, query: Option<&str>) -> Vec<u8> {
-        let force = (query == Some(FORCE_REMOVAL_QUERY)).then_some("--force");
+        let force = (query == Some(FORCE_REMOVAL_QUERY)
+            || self.event == "leave" && leave::is_forced(query))
+        .then_some("--force");
         let words: Vec<&str> = match self.member {
             Some(member) => [member].into_iter().chain(force).collect(),
             None => ["dead", "name", "value"]
@@ -93,8 +115,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Handles the routes that change state, refusing a wrong method (405) and cross-origin requests
-/// (403); `None` for any other path.
+/// Handles the routes that change state; `None` for any other path.
 fn handle_mutating_route(
     request: &Request<impl Body>,
     view: &View,
@@ -102,19 +123,14 @@ fn handle_mutating_route(
     metrics: &Metrics,
 ) -> Option<Reply> {
     let (path, query) = (request.uri().path(), request.uri().query());
-    let Change { method, command, member, .. } = Change::at(path)?;
-    if request.method().as_str() != method {
-        return Some(method_not_allowed(method));
-    }
-    if access::is_cross_origin(request.headers()) {
-        let detail = format!("cross-origin requests cannot make changes: use `{command}`");
-        return Some(problem(StatusCode::FORBIDDEN, &detail));
-    }
+    let Change { member, .. } = Change::at(path)?;
     let status = &view.status();
     Some(match (member, path) {
         (Some(encoded), _) => handle_remove_member(encoded, query, status, view, requests),
         (None, "/v1/node/leave") => leave::start(query, status, &view.diagnostics(), requests),
         (None, "/v1/node/leave/cancel") => leave::cancel(status, requests),
+        // These wait for another member, so only the listener can answer them.
+        (None, START_PATH | CANCEL_PATH) => return None,
         (None, "/v1/cluster/recover") => recovery::recover(query, status, requests),
         (None, SET_PATH | UNSET_PATH) => settings::change(path, query, metrics.stored_settings()?),
         (None, path) => handle_pause_rebalancing(path.ends_with("pause"), status, requests),
@@ -132,6 +148,9 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/readyz" => handle_readyz(status),
         SERVING_PROBE_PATH => handle_servez(view),
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),
+        IDENTITY_PATH => identity::answer(query, status, &diagnostics),
+        // The listener answers its GET and HEAD.
+        DEPARTURE_PATH => method_not_allowed("GET, HEAD"),
         "/metrics" => metrics.reply(),
         "/v1/cluster" => {
             let forecast = Forecast::of(status, &diagnostics);
@@ -157,7 +176,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             let moves = MovesReply::of(status);
             json(ok, &ExtendedMovesReply { moves, missing: diagnostics.missing })
         }
-        "/v1/cluster/recovery" => json(ok, &view.recovery_preview()),
+        "/v1/cluster/recovery" => recovery::preview(view, &diagnostics),
         "/v1/cluster/prometheus-sd" => {
             let uses_tls = request.extensions().get::<OverTls>().is_some();
             json(ok, &discovery::target_groups(&status.members, uses_tls))

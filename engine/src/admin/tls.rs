@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
+use piccolo_admin_api::identity::IDENTITY_PATH;
 use piccolo_schema::time::Moment;
 use piccolo_tls::AuthClients;
 use piccolo_tls::asynchronous::{AcceptError, Stream, refuse};
@@ -31,7 +32,7 @@ impl Protection {
     pub(super) fn refusal(&self, path: &str, open_probes: bool) -> Option<Reply> {
         let is_exempt = matches!(
             (path, open_probes),
-            ("/livez" | "/readyz" | "/servez", _) | ("/metrics", true)
+            ("/livez" | "/readyz" | "/servez" | IDENTITY_PATH, _) | ("/metrics", true)
         );
         let detail = "a client certificate is needed: give --tls-cert and --tls-key";
         (matches!(self, Self::Tls { lacks_required_certificate: true }) && !is_exempt)

@@ -66,6 +66,8 @@ pub(crate) struct Diagnostics {
     pub(crate) wrong_clocks: Vec<WrongClock>,
     pub(crate) differences: Vec<Difference>,
     pub(crate) versions: BTreeMap<String, String>,
+    /// Names of the members, in any state, that lack the features of release 0.7.0.
+    pub(crate) members_before_0_7: Vec<String>,
     /// By member name.
     pub(crate) workers: BTreeMap<String, String>,
     pub(crate) are_workers_vetoed: bool,
@@ -221,7 +223,11 @@ impl View {
     /// `status` says that it has finished.
     pub(super) fn record_leave_status_poll(&self, status: &Status) {
         let is_final = status.departure.as_ref().is_some_and(|departure| departure.finished);
-        self.is_departure_watched.store(!is_final, Relaxed);
+        self.set_departure_watched(!is_final);
+    }
+
+    pub(crate) fn set_departure_watched(&self, is_watched: bool) {
+        self.is_departure_watched.store(is_watched, Relaxed);
     }
 
     /// The recent events, newest first.

@@ -19,6 +19,10 @@ impl AdminToken {
         Self { file: config.admin_token.clone(), access: admin.access.clone() }
     }
 
+    pub(super) fn current(&self) -> Option<Token> {
+        self.access.borrow().token.clone()
+    }
+
     /// Replaces the token, also for open connections, unless the file is invalid.
     pub(super) fn reload(&self) {
         let Some(file) = &self.file else { return };

@@ -3,6 +3,7 @@
 
 mod acceptor;
 mod gossip_socket;
+mod leave_relay;
 mod log_level;
 mod resolver;
 mod shutdown;
@@ -41,6 +42,7 @@ use crate::exposure::Exposure;
 use crate::tls::NodeTls;
 use acceptor::Acceptor;
 use gossip_socket::GossipSocket;
+use leave_relay::LeaveRelay;
 use resolver::Resolver;
 use shutdown::Shutdown;
 use status_publisher::StatusPublisher;
@@ -100,6 +102,7 @@ pub(super) struct Reactor {
     /// Publishes the admin status.
     status_publisher: StatusPublisher,
     shutdown: Shutdown,
+    leave_relay: LeaveRelay,
 }
 
 /// Resources that are opened or started before the reactor, which takes ownership of them.
@@ -167,6 +170,7 @@ impl Reactor {
                 with.tls.clone(),
             ),
             shutdown: Shutdown::new(config.drain, Node::POLL_INTERVAL),
+            leave_relay: LeaveRelay::default(),
             node,
             acceptor,
             resolver,
@@ -352,6 +356,8 @@ impl Reactor {
     /// replay.
     fn receive_datagrams(&mut self) {
         let Some(gossip) = &mut self.gossip else { return };
+        // At most one for each datagram, and the socket limits those.
+        let mut leave_messages = Vec::new();
         gossip.receive(|from, datagram| {
             // Read the clock again: a lease grant must not start before its request.
             let now = self.clock.now().moment;
@@ -360,7 +366,11 @@ impl Reactor {
             } else if let Err(reject) = self.node.receive(now, from, datagram) {
                 self.keys.log_rejected_datagram(now, from, &reject, self.node.cluster().is_some());
             }
+            leave_messages.extend(self.node.take_leave_message());
         });
+        for (from, message) in leave_messages {
+            self.on_leave_message(self.clock.now().moment, from, message);
+        }
     }
 
     /// Handles what other threads have sent: route updates, resolved seeds and admin requests.
@@ -379,22 +389,26 @@ impl Reactor {
             pod.update(&mut self.node);
         }
         while let Some(request) = self.admin_requests.next_request() {
-            let Request::Admin(request) = request else {
-                self.node.cancel_leave(now);
-                continue;
-            };
             match request {
-                AdminRequest::Leave => self.leave(now),
-                AdminRequest::Stop if self.shutdown.is_requested() => {}
-                AdminRequest::Stop => self.stop(now),
-                AdminRequest::Remove(name) => self.remove_dead_member(now, &name),
-                AdminRequest::Recover(names) => {
-                    for name in names {
-                        self.remove_dead_member(now, &name);
-                    }
-                }
-                AdminRequest::PauseMoves(paused) => self.node.pause_rebalancing(paused),
+                Request::Admin(request) => self.on_admin_request(now, request),
+                Request::CancelLeave => self.node.cancel_leave(now),
+                Request::SendLeaveMessage(to, message) => self.send_leave_message(now, to, message),
             }
+        }
+    }
+
+    fn on_admin_request(&mut self, now: Moment, request: AdminRequest) {
+        match request {
+            AdminRequest::Leave => self.leave(now),
+            AdminRequest::Stop if self.shutdown.is_requested() => {}
+            AdminRequest::Stop => self.stop(now),
+            AdminRequest::Remove(name) => self.remove_dead_member(now, &name),
+            AdminRequest::Recover(names) => {
+                for name in names {
+                    self.remove_dead_member(now, &name);
+                }
+            }
+            AdminRequest::PauseMoves(paused) => self.node.pause_rebalancing(paused),
         }
     }
 
@@ -548,7 +562,10 @@ impl Reactor {
             self.node.leave_without_draining(now);
             self.run_node_actions(now);
         }
-        if !self.shutdown.is_exiting() {
+        // A command for several members may have only this node's address.
+        let relays =
+            self.leave_relay.is_needed(now) && self.node.leaving() && !self.shutdown.is_requested();
+        if !self.shutdown.is_exiting() || relays {
             return None;
         }
         let is_watched = self.status_publisher.view.is_departure_watched();
