@@ -47,7 +47,9 @@ pub enum CliError {
         silences: Vec<String>,
     },
     /// `piccolo leave` was given several addresses, so chance would decide which node leaves.
-    #[error("--admin lists several nodes: give only the address of the node that should leave")]
+    #[error(
+        "--admin lists several nodes: name the member that should leave, or give only its address"
+    )]
     SeveralToLeave,
     /// A server replies there, but it is not a node's admin port.
     #[error("{address} is not a node's admin port: {what} (use --admin ADDR)")]
@@ -261,7 +263,10 @@ pub enum CliError {
     #[error("cannot write the output: {0}")]
     Output(io::Error),
     /// `piccolo leave` was given addresses in both ways.
-    #[error("name the nodes that should leave either as arguments or with --admin, not both")]
+    #[error(
+        "no member has such a name (see `piccolo members`): give names with --admin, or admin \
+         addresses without it, not both"
+    )]
     AddressesAndAdmin,
     /// The nodes that should leave together are in different clusters.
     #[error("{} and {} are not in the same cluster: check the addresses", names[0], names[1])]
@@ -302,6 +307,53 @@ pub enum CliError {
         total: usize,
         /// The error of each node that failed.
         errors: Vec<String>,
+    },
+    /// The node that should pass a leave on lacks the route.
+    #[doc(hidden)]
+    #[error(
+        "the node at {address} runs 0.6.0 or earlier, which passes no leave on: ask a newer node, \
+         or run `piccolo leave ADDR` with the admin address of the node that should leave"
+    )]
+    CannotLeaveByName {
+        /// Address as given.
+        address: String,
+    },
+    /// No node has reported the progress of a named member for a long time.
+    #[doc(hidden)]
+    #[error(
+        "{name} is not known to have left: keep its data, and repeat the command at another node \
+         ({cause})"
+    )]
+    LeaveUnobserved {
+        /// Name of the member.
+        name: String,
+        /// The error of the last poll.
+        cause: Box<Self>,
+    },
+    /// A member that `piccolo recover` would remove answers.
+    #[doc(hidden)]
+    #[error(
+        "nothing was recovered: {name} is running, and answers at {address}; see `piccolo status` \
+         there, and repair the network between the nodes, or stop {name} if it is to be removed"
+    )]
+    MemberIsRunning {
+        /// Name of the member.
+        name: String,
+        /// Its admin address.
+        address: SocketAddr,
+    },
+    /// A node that cannot be identified answers at the address of such a member.
+    #[doc(hidden)]
+    #[error(
+        "nothing was recovered: a node of 0.6.0 or earlier answers at {address}, and may be \
+         {name}; see `piccolo status` there, and if it is another node, run `piccolo remove \
+         --force {name}` first"
+    )]
+    MemberMayBeRunning {
+        /// Name of the member.
+        name: String,
+        /// Its last admin address.
+        address: SocketAddr,
     },
 }
 

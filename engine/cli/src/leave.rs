@@ -4,23 +4,26 @@ mod forecast;
 mod group;
 mod leaver;
 mod progress;
+mod relay;
+mod target;
 
 use std::io::Write;
 
 use clap::{Arg, Args, Command};
+use piccolo_admin_api::forecast::LeaveForecast;
 use piccolo_text::plural::{join_names, names_phrase};
 use serde_json::json;
 
 use super::error::CliError;
-use super::nodes::{Nodes, parse_admin_address};
 use super::{Output, QueryFlags, terminal};
 use leaver::Leaver;
+use target::Target;
 
 const UNCHECKED_WARNING: &str = "a node of 0.3.0 or earlier cannot check that the others have room";
 
 /// Replaces the usual help of `--admin`, which offers several addresses.
-const ADMIN_FLAG_HELP: &str =
-    "Admin address of the node that should leave [default: 127.0.0.1:7381]";
+const ADMIN_FLAG_HELP: &str = "Admin address of the node that should leave; with names, of any \
+    node, or a comma-separated list to try in order [default: 127.0.0.1:7381]";
 
 /// The flags of `piccolo leave`.
 #[derive(Args, Debug, Clone)]
@@ -32,7 +35,7 @@ pub struct LeaveFlags {
     /// Exit with 1 after this many seconds; the node continues to leave [default: no limit]
     #[arg(long, value_name = "SECONDS", default_value_t = u64::MAX, hide_default_value = true)]
     pub wait: u64,
-    /// Skip the confirmation prompt, which appears on a terminal unless --admin is given
+    /// Skip the confirmation prompt, which appears on a terminal unless a node is given
     #[arg(long)]
     pub yes: bool,
 }
@@ -40,8 +43,8 @@ pub struct LeaveFlags {
 /// The further arguments of `piccolo leave`: [`LeaveFlags`] is released, and cannot get fields.
 #[derive(Args, Debug, Clone, Default)]
 pub struct LeaveModeFlags {
-    /// Admin addresses of nodes that should leave together, in place of --admin
-    #[arg(value_name = "ADDR", value_parser = parse_admin_address)]
+    /// Names of the members that should leave together; or their admin addresses, without --admin
+    #[arg(value_name = "NAME|ADDR", value_parser = target::parse)]
     nodes: Vec<String>,
     /// Start even if the other nodes lack room; the leave then waits until they have it
     #[arg(long)]
@@ -76,19 +79,41 @@ impl LeaveModeFlags {
     ///
     /// As [`run`], for any of the nodes.
     pub fn run(&self, flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
-        let (admins, output) = (self.admins(&flags.ask.admin)?, flags.ask.output);
+        let (targets, output) = (target::resolve(&self.nodes, &flags.ask.admin)?, flags.ask.output);
         if self.cancel {
-            return cancel(admins, output, out);
+            return cancel(targets, output, out);
         }
-        let leavers = group::find(admins)?;
-        if self.dry_run {
-            return self.show_forecast(&leavers, output, out);
+        let mut leavers = group::find(targets)?;
+        let names = names_of(leavers.iter());
+        let gone = names_of(leavers.iter().filter(|it| it.has_left));
+        leavers.retain(|it| !it.has_left);
+        if output == Output::Table && !gone.is_empty() {
+            let text = names_phrase(&gone, "has left already", "have left already");
+            writeln!(out, "{text}").map_err(CliError::Output)?;
         }
-        let warnings = self.check(&leavers)?;
+        match (leavers.is_empty(), self.dry_run) {
+            (true, true) => output.write(out, &LeaveForecast::default(), |_| Ok(())),
+            (true, false) => {
+                output.write(out, &json!({ "left": names, "warnings": [] }), |_| Ok(()))
+            }
+            (false, true) => self.show_forecast(&leavers, output, out),
+            (false, false) => self.leave(leavers, &names, flags, out),
+        }
+    }
+
+    /// `all_names` includes the members that have left already.
+    fn leave(
+        &self,
+        leavers: Vec<Leaver>,
+        all_names: &[String],
+        flags: &LeaveFlags,
+        out: &mut dyn Write,
+    ) -> Result<(), CliError> {
+        let (warnings, output) = (self.check(&leavers)?, flags.ask.output);
         if output == Output::Table {
             forecast::draw_warnings(&warnings, out).map_err(CliError::Output)?;
         }
-        let names: Vec<_> = leavers.iter().map(|it| it.status.name.clone()).collect();
+        let names = names_of(leavers.iter());
         let is_explicit = !self.nodes.is_empty() || flags.ask.admin.are_on_command_line();
         if !flags.yes && !is_explicit && terminal::is_interactive(output) {
             let (name, address) = (&names[0], flags.ask.admin.current_address());
@@ -98,19 +123,9 @@ impl LeaveModeFlags {
         // A part of a group that fits may not fit, such as half of a zone.
         group::leave(leavers, self.force || names.len() > 1, flags, out)?;
         let text = names_phrase(&names, "has left", "have left");
-        let left = if self.nodes.is_empty() { json!(names[0]) } else { json!(names) };
+        let left = if self.nodes.is_empty() { json!(names[0]) } else { json!(all_names) };
         let json = json!({ "left": left, "warnings": warnings });
         output.write(out, &json, |out| writeln!(out, "{text}"))
-    }
-
-    /// The nodes that the command is about; at least one.
-    fn admins(&self, admin: &Nodes) -> Result<Vec<Nodes>, CliError> {
-        match self.nodes[..] {
-            [] if admin.has_multiple_addresses() => Err(CliError::SeveralToLeave),
-            [] => Ok(vec![admin.clone()]),
-            _ if admin.are_on_command_line() => Err(CliError::AddressesAndAdmin),
-            _ => Ok(admin.each_of(&self.nodes)),
-        }
     }
 
     fn show_forecast(
@@ -152,8 +167,12 @@ impl LeaveModeFlags {
     }
 }
 
-fn cancel(admins: Vec<Nodes>, output: Output, out: &mut dyn Write) -> Result<(), CliError> {
-    let names = group::cancel(admins)?;
+fn names_of<'a>(leavers: impl Iterator<Item = &'a Leaver>) -> Vec<String> {
+    leavers.map(|leaver| leaver.status.name.clone()).collect()
+}
+
+fn cancel(targets: Vec<Target>, output: Output, out: &mut dyn Write) -> Result<(), CliError> {
+    let names = group::cancel(targets)?;
     let json = json!({ "staying": names });
     output.write(out, &json, |out| writeln!(out, "{} will stay", join_names(&names)))
 }

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::ffi::OsStr;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -44,6 +45,9 @@ pub struct Nodes {
     /// The host that the user gave, if the address was learned from the node there.
     #[arg(skip)]
     seed_host: Option<String>,
+    /// Any certificate is accepted, since the request holds no secret.
+    #[arg(skip)]
+    is_unverified: bool,
     /// The index of the address that replied last.
     #[arg(skip)]
     answered: Cell<usize>,
@@ -102,6 +106,12 @@ impl Nodes {
         Self { tls, tls_server_name, seed_host, ..Self::at(&format!("{scheme}{address}")) }
     }
 
+    /// Whatever listens at `address`. It gets neither a token nor a client certificate.
+    pub(super) fn unverified(address: SocketAddr, uses_tls: bool) -> Self {
+        let scheme = if uses_tls { HTTPS } else { HTTP };
+        Self { is_unverified: true, ..Self::at(&format!("{scheme}{address}")) }
+    }
+
     /// One node for each address that the user gave, with this token and these TLS files. As in a
     /// list, one `https://` applies to all addresses without a scheme.
     pub(super) fn each_of(&self, addresses: &[String]) -> Vec<Self> {
@@ -123,13 +133,23 @@ impl Nodes {
             return Ok((address, None));
         }
         let names = self.server_name().into_iter().chain(self.seed_host.as_deref());
-        let config = Credentials::load(&files)?.cluster_client_config(names);
+        let credentials = Credentials::load(&files)?;
+        let config = if self.is_unverified {
+            credentials.client_config_for_any_certificate()
+        } else {
+            credentials.cluster_client_config(names)
+        };
         Ok((address, Some(Arc::new(config))))
     }
 
     /// An empty value counts as none, as for the other TLS flags.
     fn server_name(&self) -> Option<&str> {
         self.tls_server_name.as_deref().filter(|name| !name.is_empty())
+    }
+
+    /// Whether the user gave no address, not even in the environment.
+    pub(super) fn is_default(&self) -> bool {
+        self.addresses.is_empty()
     }
 
     pub(super) fn has_multiple_addresses(&self) -> bool {

@@ -17,7 +17,7 @@ pub(super) fn fetch(leavers: &[Leaver]) -> Result<Option<LeaveForecast>, CliErro
         leavers.iter().map(|it| http::percent_encoded(it.status.name.as_bytes())).collect();
     let path = format!("/v1/cluster/forecast?leave={}", names.join("&leave="));
     for leaver in leavers {
-        match http::fetch(&leaver.admin, &path) {
+        match leaver.fetch(&path) {
             Err(CliError::Refused { status: 404, .. }) => {}
             reply => return reply.map(Some),
         }

@@ -12,18 +12,18 @@ use piccolo_admin_api::status::{LeaveProgress, Status};
 use super::LeaveFlags;
 use super::leaver::{Leaver, POLL_INTERVAL, slots_left_to_hand_over};
 use super::progress::Progress;
+use super::target::Target;
 use crate::error::CliError;
-use crate::nodes::Nodes;
 use crate::{Output, progress_bar};
 
 /// How often each node of a large group is polled. A node that has left waits 10 s for a poll.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
-/// The distinct nodes at these addresses. Fails unless all answer, and are in one cluster.
-pub(super) fn find(admins: Vec<Nodes>) -> Result<Vec<Leaver>, CliError> {
+/// The distinct nodes among `targets`. Fails unless all answer, and are in one cluster.
+pub(super) fn find(targets: Vec<Target>) -> Result<Vec<Leaver>, CliError> {
     let mut leavers: Vec<Leaver> = Vec::new();
-    for admin in admins {
-        let next = Leaver::at(admin)?;
+    for target in targets {
+        let next = Leaver::find(target)?;
         if let Some(first) = leavers.first().filter(|it| it.status.cluster != next.status.cluster) {
             let names = [first.status.name.clone(), next.status.name];
             return Err(CliError::DifferentClusters { names });
@@ -65,13 +65,13 @@ pub(super) fn leave(
 }
 
 /// Cancels the leave of each node, even if others have left already. Returns their names.
-pub(super) fn cancel(admins: Vec<Nodes>) -> Result<Vec<String>, CliError> {
-    let cancel_one = |admin| {
-        let leaver = Leaver::at(admin)?;
+pub(super) fn cancel(targets: Vec<Target>) -> Result<Vec<String>, CliError> {
+    let cancel_one = |target| {
+        let leaver = Leaver::find(target)?;
         leaver.cancel().map(|()| leaver.status.name)
     };
     thread::scope(|scope| {
-        join_all(admins.into_iter().map(|admin| scope.spawn(move || cancel_one(admin))).collect())
+        join_all(targets.into_iter().map(|it| scope.spawn(move || cancel_one(it))).collect())
     })
 }
 

@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use piccolo_admin_api::leave::{CANCEL_PATH, START_PATH};
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_admin_api::{AWAIT_LEAVE_OUTCOME_QUERY, FORCE_REMOVAL_QUERY};
+use serde::de::DeserializeOwned;
 
+use super::relay::{Relay, retry};
+use super::target::Target;
 use crate::deadline::{Deadline, pause};
 use crate::error::CliError;
 use crate::http;
@@ -21,35 +25,52 @@ const EFFECT_TIMEOUT_SECONDS: u64 = 5;
 
 /// A node, and the last status that it sent.
 pub(super) struct Leaver {
-    pub(super) admin: Nodes,
+    admin: Nodes,
+    /// `None` if `admin` is the node's own address.
+    relay: Option<Relay>,
     pub(super) status: Status,
+    /// It had left before the command began.
+    pub(super) has_left: bool,
+}
+
+/// The result of one poll.
+pub(super) enum Poll {
+    Status(Box<Status>),
+    /// No status came. The error is that of a node which should have passed the poll on.
+    Silence(Option<CliError>),
+    /// The node is gone, or the command cannot go on.
+    Ended(Result<(), CliError>),
 }
 
 impl Leaver {
-    pub(super) fn at(admin: Nodes) -> Result<Self, CliError> {
-        Ok(Self { status: http::fetch(&admin, "/v1/node")?, admin })
+    pub(super) fn find(Target { admin, name }: Target) -> Result<Self, CliError> {
+        let relay = name.as_deref().map(Relay::new);
+        let (status, has_left) = fetch_status(&admin, relay.as_ref())?;
+        Ok(Self { admin, relay, status, has_left })
+    }
+
+    /// Sends GET `path` to the node, or to one that passes requests on to it.
+    pub(super) fn fetch<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
+        let fetch = || http::fetch(&self.admin, path);
+        if self.relay.is_some() { retry(fetch) } else { fetch() }
     }
 
     /// Asks the node to leave. Unless forced, it first checks that the others have room.
     pub(super) fn start(&self, force: bool) -> Result<(), CliError> {
-        let mut path = "/v1/node/leave".to_owned();
-        if force {
-            path.extend(["?", FORCE_REMOVAL_QUERY]);
-        }
-        http::post(&self.admin, &path, http::REQUEST_TIMEOUT)
+        self.post("/v1/node/leave", START_PATH, force)
     }
 
     /// Asks the node to stay, and waits until it does.
     pub(super) fn cancel(&self) -> Result<(), CliError> {
         let name = self.status.name.clone();
-        match http::post(&self.admin, "/v1/node/leave/cancel", http::REQUEST_TIMEOUT) {
+        match self.post("/v1/node/leave/cancel", CANCEL_PATH, false) {
             Err(CliError::Refused { status: 404, .. }) => {
                 return Err(CliError::NodeTooOld { name, flag: "--cancel" });
             }
             reply => reply?,
         }
         let deadline = Deadline::after(Duration::from_secs(EFFECT_TIMEOUT_SECONDS));
-        while http::fetch::<Status>(&self.admin, "/v1/node")?.leaving {
+        while fetch_status(&self.admin, self.relay.as_ref())?.0.leaving {
             deadline.pause_or(POLL_INTERVAL, CliError::LeaveNotCanceled { name: name.clone() })?;
         }
         Ok(())
@@ -58,47 +79,76 @@ impl Leaver {
     /// Polls the node until it has finished or is gone, and passes each status to `show`. Fails
     /// unless the node has left within `seconds`.
     pub(super) fn wait_until_left(
-        self,
+        mut self,
         seconds: u64,
         interval: Duration,
         show: impl Fn(&Status) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
-        let Self { admin, mut status } = self;
-        let path = format!("/v1/node?{AWAIT_LEAVE_OUTCOME_QUERY}");
         let deadline = Deadline::after(Duration::from_secs(seconds));
         let mut silence = Deadline::after(NO_REPLY_TIMEOUT);
         let mut first_uptime = None;
         while deadline.remaining().is_some() {
-            match http::fetch::<Status>(&admin, &path) {
-                Ok(now) if now.id != status.id => return check_leave_succeeded(&status),
-                Ok(now) => {
+            match self.poll() {
+                Poll::Ended(outcome) => return outcome,
+                Poll::Status(now) => {
                     // A leave can also be canceled before any poll has seen it.
                     let first = *first_uptime.get_or_insert(now.uptime_seconds);
                     let is_due = now.uptime_seconds.saturating_sub(first) > EFFECT_TIMEOUT_SECONDS;
-                    if !now.leaving && (status.leaving || is_due) {
+                    if !now.leaving && (self.status.leaving || is_due) {
                         return Err(CliError::LeaveCanceled { name: now.name });
                     }
-                    (status, silence) = (now, Deadline::after(NO_REPLY_TIMEOUT));
+                    (self.status, silence) = (*now, Deadline::after(NO_REPLY_TIMEOUT));
                 }
-                Err(CliError::Unreachable { closed: true, .. }) => {
-                    return check_leave_succeeded(&status);
+                Poll::Silence(_) if silence.remaining().is_some() => {}
+                Poll::Silence(None) => return Err(unconfirmed_leave_error(&self.status)),
+                Poll::Silence(Some(cause)) => {
+                    let (name, cause) = (self.status.name, Box::new(cause));
+                    return Err(CliError::LeaveUnobserved { name, cause });
                 }
-                // The node may be busy migrating, and reply next time. Or it accepted the
-                // connection and exited before reading: then the next poll finds the port closed.
-                Err(CliError::Unreachable { .. } | CliError::NotANode { .. }) => {}
-                Err(error) => return Err(error),
             }
-            if has_finished(&status) {
-                return check_leave_succeeded(&status);
+            if has_finished(&self.status) {
+                return check_leave_succeeded(&self.status);
             }
-            if silence.remaining().is_none() {
-                return Err(unconfirmed_leave_error(&status));
-            }
-            show(&status)?;
+            show(&self.status)?;
             pause(interval);
         }
-        let slots = slots_left_to_hand_over(&status);
-        Err(CliError::StillLeaving { name: status.name, slots, seconds })
+        let slots = slots_left_to_hand_over(&self.status);
+        Err(CliError::StillLeaving { name: self.status.name, slots, seconds })
+    }
+
+    fn poll(&mut self) -> Poll {
+        if let Some(relay) = &mut self.relay {
+            return relay.poll(&self.admin, &self.status);
+        }
+        match http::fetch::<Status>(&self.admin, &format!("/v1/node?{AWAIT_LEAVE_OUTCOME_QUERY}")) {
+            Ok(now) if now.id == self.status.id => Poll::Status(Box::new(now)),
+            Ok(_) | Err(CliError::Unreachable { closed: true, .. }) => {
+                Poll::Ended(check_leave_succeeded(&self.status))
+            }
+            // The node may be busy migrating, and reply next time. Or it accepted the connection
+            // and exited before reading: then the next poll finds the port closed.
+            Err(CliError::Unreachable { .. } | CliError::NotANode { .. }) => Poll::Silence(None),
+            Err(error) => Poll::Ended(Err(error)),
+        }
+    }
+
+    fn post(&self, own_route: &str, relayed_route: &str, force: bool) -> Result<(), CliError> {
+        let post = |mut path: String, separator| {
+            path.extend([separator, FORCE_REMOVAL_QUERY].into_iter().filter(|_| force));
+            http::post(&self.admin, &path, http::REQUEST_TIMEOUT)
+        };
+        match &self.relay {
+            Some(relay) => retry(|| post(relay.path(relayed_route), "&")),
+            None => post(own_route.to_owned(), "?"),
+        }
+    }
+}
+
+/// The node's status, and whether it has left and no longer runs.
+fn fetch_status(admin: &Nodes, relay: Option<&Relay>) -> Result<(Status, bool), CliError> {
+    match relay {
+        Some(relay) => relay.fetch(admin),
+        None => Ok((http::fetch(admin, "/v1/node")?, false)),
     }
 }
 
@@ -121,7 +171,7 @@ fn has_finished(status: &Status) -> bool {
     }
 }
 
-fn unconfirmed_leave_error(status: &Status) -> CliError {
+pub(super) fn unconfirmed_leave_error(status: &Status) -> CliError {
     CliError::LeaveUnconfirmed { name: status.name.clone(), slots: slots_left_to_hand_over(status) }
 }
 
