@@ -1,5 +1,7 @@
 //! `piccolo recover`: removes the dead members after a quorum loss, so that slots are served again.
 
+mod reachable;
+
 use std::io::{BufRead, Write};
 use std::time::Duration;
 
@@ -40,8 +42,8 @@ pub struct RecoverFlags {
 ///
 /// # Errors
 ///
-/// If confirmation is impossible or declined, if the node is unreachable or refuses, or if slots
-/// are not served in time.
+/// If confirmation is impossible or declined, if the node is unreachable or refuses, if one of
+/// the dead members answers, or if slots are not served in time.
 pub fn run(flags: &RecoverFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let is_interactive = terminal::is_interactive(flags.ask.output);
     let mut input = std::io::stdin().lock();
@@ -61,6 +63,9 @@ pub fn recover(
     let QueryFlags { admin, output } = &flags.ask;
     let fetch = || http::fetch::<RecoveryReply>(admin, "/v1/cluster/recovery");
     let preview = preview(&fetch, flags.yes, RECOVERY_TIMEOUT_SECONDS)?;
+    if preview.is_needed() {
+        reachable::refuse_if_running(admin, &preview.dead)?;
+    }
     if *output == Output::Table {
         print_recovery_preview(&preview, out).map_err(CliError::Output)?;
     }
@@ -70,6 +75,8 @@ pub fn recover(
     if !flags.yes {
         let question = format!("Permanently remove {}?", join_names(&preview.dead));
         terminal::confirm(&question, input.ok_or(CliError::NobodyToAsk)?, out)?;
+        // The answer may have taken long.
+        reachable::refuse_if_running(admin, &preview.dead)?;
     }
     let names = preview.dead.iter().map(|name| http::percent_encoded(name.as_bytes()));
     let named: Vec<String> = names.map(|name| format!("dead={name}")).collect();
