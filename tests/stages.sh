@@ -207,7 +207,7 @@ readonly DATA_TESTS=(backup:: disk:: export:: import:: migrate:: outage:: releas
 
 # run_system_tests FILTER... runs the ignored Rust tests of tests/system; with --full, all of them.
 run_system_tests() {
-  need redis-server redis-cli prometheus chromium node ip openssl tcpdump "$PICCOLO_PYTHON"
+  need redis-server redis-cli prometheus chromium node ip openssl tcpdump curl "$PICCOLO_PYTHON"
   need_root
   # `cargo test` has run the others, on unoptimized programs.
   local which=--ignored

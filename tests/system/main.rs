@@ -37,6 +37,7 @@ mod idle;
 mod import;
 mod keys;
 mod kubernetes;
+mod leave_by_name;
 mod listeners;
 mod loadgen;
 mod locator;
