@@ -2,6 +2,7 @@
 //! whole tables, then those of each range, and exchange the ranges that differ. Dead members and
 //! seeds are pinged forever, so that a partition can heal.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use piccolo_schema::features::SUPPORTED;
@@ -128,8 +129,16 @@ impl Gossip {
         }
     }
 
-    /// Pings one absent member and one seed that is not a live member. Also forgets members that
-    /// left long ago. Then has the seeds resolved again. Sets the timer for its own next run.
+    /// Sets the absent members that the cluster does without. However many they are, they do not
+    /// delay the search for the others.
+    #[doc(hidden)]
+    pub fn set_retired(&mut self, retired: BTreeSet<NodeId>) {
+        self.retired = retired;
+    }
+
+    /// Pings one absent member, one retired member, and one seed that is not a live member. Also
+    /// forgets members that left long ago. Then has the seeds resolved again. Sets the timer for
+    /// its own next run.
     pub(super) fn ping_absent_and_forget_left(&mut self, now: Moment) {
         let next = self.with_jitter(self.config.dead_retry);
         self.timers.set(Timer::Reconnect, now + next);
@@ -139,9 +148,13 @@ impl Gossip {
         });
         let away =
             self.table.iter().filter(|member| !member.state.is_live() && member.is_name_reserved());
-        let away: Vec<_> = away.map(|member| (member.peer, member.id)).collect();
-        if let Some((to, id)) = away.choose(&mut self.rng).copied() {
-            self.ping(now, to, id);
+        let (retired, expected): (Vec<_>, Vec<_>) = away
+            .map(|member| (member.peer, member.id))
+            .partition(|it| self.retired.contains(&it.1));
+        for members in [expected, retired] {
+            if let Some((to, id)) = members.choose(&mut self.rng).copied() {
+                self.ping(now, to, id);
+            }
         }
         if let Some(seed) = self.silent_seeds().choose(&mut self.rng).copied() {
             self.ping(now, seed, NodeId::NONE);

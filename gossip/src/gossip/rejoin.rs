@@ -188,7 +188,8 @@ impl Gossip {
         if !self.seeks_former_members() {
             return;
         }
-        let missing = self.table.iter().filter(|member| is_missing(member));
+        let missing =
+            self.table.iter().filter(|it| is_missing(it) && !self.retired.contains(&it.id));
         let mut addresses: Vec<_> = missing.map(|member| member.peer).collect();
         let (drawn, _) = addresses.partial_shuffle(&mut self.rng, self.config.gossip_fanout);
         for address in drawn.iter().copied() {
