@@ -14,7 +14,7 @@ use piccolo_schema::ids::NodeId;
 
 use crate::leadership::Leadership;
 use crate::leadership::listing::SlotListing;
-use crate::shard::{Control, Members, TargetPlacement};
+use crate::shard::{Control, Members, NodeView, TargetPlacement};
 use disks::MemberDisks;
 pub(crate) use report::{ShardReport, ShardReports};
 
@@ -25,6 +25,8 @@ pub struct ClusterView {
     pub(crate) members: Arc<Members>,
     /// The peers that the roster on disk may not list yet.
     pub(crate) unstored_peers: Vec<NodeId>,
+    /// The retired members that `members` omits, and whose processes may still run.
+    pub(crate) retired_nodes: Vec<NodeView>,
     pub(crate) target: Arc<TargetPlacement>,
     pub(crate) is_rebalancing_paused: bool,
     pub(crate) conditions: Conditions,

@@ -22,6 +22,7 @@ mod progress;
 mod readiness;
 mod released;
 mod reports;
+mod retirement;
 mod roster;
 mod service;
 mod settings;
@@ -59,6 +60,7 @@ use operator_log::warnings::Warnings;
 use operator_log::{Failovers, LoggedReplicationState, advice};
 use outputs::Outputs;
 use reports::Reports;
+use retirement::{RetirementProposer, Retirements};
 use roster::RosterState;
 use settings::NodeSettings;
 use state::NodeState;
@@ -72,6 +74,8 @@ use wal_replay::WalReplayAnnouncements;
 pub use leaders::Handovers;
 pub use outputs::NodeOutput;
 pub use progress::{MigrationTotals, PendingMigrations, Progress};
+#[doc(hidden)]
+pub use retirement::Retirement;
 pub use roster::Persistence;
 pub use status::Observed;
 pub use tick::TickInput;
@@ -159,6 +163,7 @@ pub struct Node {
     /// The state of this node's leave or shutdown.
     leave: DepartureState,
     roster_state: RosterState,
+    retirement_proposer: RetirementProposer,
     disk_health: Health,
     slowness: slowness::Slowness,
     clock: NodeClock,
@@ -199,7 +204,9 @@ impl Node {
                 entered_cluster_at: None,
                 was_ready: false,
                 members: outputs.view.members.clone(),
+                retirements: Retirements::default(),
                 unstored_peers: Vec::new(),
+                retired_nodes: Vec::new(),
                 target: outputs.view.target.clone(),
                 last_tick: now,
                 shard_totals: Observed::default(),
@@ -223,6 +230,7 @@ impl Node {
             needs_view_refresh: true,
             leave: DepartureState::default(),
             roster_state: RosterState::default(),
+            retirement_proposer: RetirementProposer::default(),
             disk_health: Health::default(),
             slowness: slowness::Slowness::default(),
             clock: NodeClock::default(),

@@ -382,6 +382,7 @@ impl Shard {
     pub fn set_view(&mut self, view: ClusterView) {
         self.set_conditions(view.conditions);
         self.env.peers.set_unstored(view.unstored_peers);
+        self.env.context.retired_nodes = view.retired_nodes;
         self.maintenance.migrations.queue.is_paused = view.is_rebalancing_paused;
         if self.env.context.is_loading() {
             // Both are empty outside a cluster.

@@ -40,6 +40,8 @@ paths! {
     /// The paths that `sim administration` must reach.
     ADMINISTRATION:
         AwaitedEarlierCommand, CommandCheckedAgain, ForbiddenCommit, CanceledWriteOfAbsentNode;
+    /// The paths that `sim autoscaler` must reach.
+    RETIREMENT: Retirement, ReturnFromRetirement;
     /// The paths that `sim capacity` must reach.
     CAPACITY: QueuedLearnerCheckpoint;
     /// The paths that `sim cache` must reach.

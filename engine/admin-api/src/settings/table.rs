@@ -307,6 +307,9 @@ macro_rules! settings_table {
     /// Milliseconds that a script runs before other clients get BUSY; 0 for never
     "busy-reply-threshold": no_flag().in_config(&["busy-reply-threshold", "lua-time-limit"])
         .mutable(Integer(0, i64::MAX)), shard BusyReplyThreshold(u64);
+    /// Seconds after which lists and metrics omit a retired member
+    "hide-retired-after": no_flag().by_default("86400").stored(Integer(0, i64::MAX))
+        .always_stored();
     /// Refuse the writes of clients
     "read-only": no_flag().by_default("no").stored(Choice(&["yes", "no"])).always_stored()
         .not_backed_up();

@@ -10,8 +10,11 @@ use crate::quorum::{Tie, is_quorum};
 /// One node's view of the members.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Membership {
-    /// The members that have not left, including this node and dead ones.
+    /// The members that have not left, including this node and dead ones. Retired ones are omitted
+    /// if the others would know of their return.
     pub(crate) members: BTreeSet<NodeId>,
+    /// Those that no list may admit, because they are retired or their return is not stored yet.
+    pub(crate) inadmissible: BTreeSet<NodeId>,
     /// Those whose heartbeats have stopped.
     pub(crate) silent: BTreeSet<NodeId>,
     /// The processes that have left, were removed, or have a successor. Gossip admits a successor
@@ -24,6 +27,10 @@ pub(crate) struct Membership {
 impl Membership {
     pub(super) fn is_heard(&self, node: NodeId) -> bool {
         self.members.contains(&node) && !self.silent.contains(&node)
+    }
+
+    pub(crate) fn hears_majority(&self, list: &ActiveList) -> bool {
+        is_majority(list, |node| self.is_heard(node))
     }
 
     /// Equal on nodes that know the same members, since ids are random.

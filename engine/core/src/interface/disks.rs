@@ -12,7 +12,7 @@ pub(crate) struct MemberDisk {
     pub(crate) node: NodeId,
     /// It is a durable voter that has not left, and is not leaving, permanently.
     pub(crate) keeps_votes: bool,
-    /// It runs, or may return.
+    /// It runs, or may return and is not retired.
     pub(crate) is_expected: bool,
     /// Its release knows no durable voters.
     pub(crate) is_old: bool,
@@ -20,7 +20,8 @@ pub(crate) struct MemberDisk {
     pub(crate) lacks_parallel_commit: bool,
     /// Its release would leak the hidden keys of large values, and omit those values from a backup.
     pub(crate) lacks_hidden_keys: bool,
-    /// Its release acknowledges the receipt of a pop whose element it may still have to put back.
+    /// It may return, even from retirement, and its release acknowledges the receipt of a pop whose
+    /// element it may still have to put back.
     pub(crate) acknowledges_pops_early: bool,
     /// Why its disk makes no new writes durable.
     pub(crate) fault: Option<DiskFault>,
@@ -59,8 +60,7 @@ impl MemberDisks {
         let forbid_parallel_commit =
             disks.iter().any(|it| it.is_expected && it.lacks_parallel_commit);
         let has_member_before_0_6 = disks.iter().any(|it| it.is_expected && it.lacks_hidden_keys);
-        let has_member_before_0_7 =
-            disks.iter().any(|it| it.is_expected && it.acknowledges_pops_early);
+        let has_member_before_0_7 = disks.iter().any(|it| it.acknowledges_pops_early);
         Self {
             disks,
             has_durable_voter,

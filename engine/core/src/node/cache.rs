@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_admin_api::cache::CacheStatus;
-use piccolo_schema::features::CACHE;
+use piccolo_gossip::{Member, State};
+use piccolo_schema::features::{CACHE, KEPT_DIRECTORY, has};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::shard_message::cache::ActiveList;
 use piccolo_schema::time::Moment;
 use piccolo_text::plural::{abridged, join_names};
 
-use super::{NodeAction, NodeState, Outputs};
+use super::{NodeAction, NodeState, Outputs, Persistence};
 use crate::cache::{Membership, SharedCache};
+use crate::quorum::{Tie, is_quorum};
 use crate::shard::NodeView;
 use crate::users::SharedUsers;
 
@@ -36,9 +38,21 @@ impl NodeCache {
     pub(super) fn has_excluded(&self, node: NodeId, now: Moment) -> bool {
         self.shared.lease_end() > now && self.shared.with_replica(|it| !it.list.contains(node))
     }
+
+    /// The same, while this node hears more than half of the active nodes.
+    pub(super) fn has_excluded_with_majority(&self, node: NodeId, now: Moment) -> bool {
+        self.has_excluded(node, now)
+            && self.shared.with_replica(|it| it.membership.hears_majority(&it.list))
+    }
 }
 
 impl NodeState {
+    /// Whether this is a cache that would wait for retired members after losing most of its nodes.
+    pub(super) fn awaits_retired_members_after_loss(&self) -> bool {
+        let forgets = self.config.keeps == Persistence::Nothing;
+        self.is_cache() && (forgets || !self.may_omit_retired_members())
+    }
+
     /// Whether the cluster is a cache in which `node` may hold no slots.
     pub(super) fn is_inactive(&self, node: NodeId) -> bool {
         self.cache.as_ref().is_some_and(|cache| !cache.list.contains(node))
@@ -91,19 +105,38 @@ impl NodeState {
         });
     }
 
+    /// Whether the members would know if a retired one had returned. A quorum has stored each
+    /// return, so that holds unless a quorum has since restarted without its directories.
+    fn remembers_returns(&self, list: &ActiveList) -> bool {
+        let may_forget = |it: &Member| !list.contains(it.id) && !has(it.features, KEPT_DIRECTORY);
+        let counted = self.members().filter(|it| self.counts_toward_majority(it));
+        !is_quorum(counted.map(may_forget), Tie::WonByLowestName)
+    }
+
     /// Passes the membership to the list's replica, and takes its latest list.
     pub(super) fn update_cache(&mut self, outputs: &mut Outputs, now: Moment) {
-        let Self { cache: Some(cache), members, gossip, is_leaving, has_left, .. } = self else {
+        let Some(cache) = &self.cache else { return };
+        let omits_retired = self.may_omit_retired_members() && self.remembers_returns(&cache.list);
+        let inadmissible = self
+            .members()
+            .filter(|it| it.state != State::Left && !self.retirements.is_full_member(it));
+        let inadmissible = inadmissible.map(|member| member.id).collect();
+        let Self {
+            cache: Some(cache), members, retired_nodes, gossip, is_leaving, has_left, ..
+        } = self
+        else {
             return;
         };
+        let nodes = || members.nodes.iter().chain(retired_nodes.iter().filter(|_| !omits_retired));
         let me = gossip.me().id;
         let is_silent = |node: &&NodeView| {
             !node.state.is_live()
                 || members.bonds.get(node.id).is_some_and(|it| it.silent_at() <= now)
         };
         let membership = Membership {
-            members: members.nodes.iter().map(|node| node.id).collect(),
-            silent: members.nodes.iter().filter(is_silent).map(|node| node.id).collect(),
+            members: nodes().map(|node| node.id).collect(),
+            inadmissible,
+            silent: nodes().filter(is_silent).map(|node| node.id).collect(),
             ended: members.over.iter().copied().chain(has_left.then_some(me)).collect(),
             resigns: *is_leaving && (cache.drained_at.is_some() || !cache.list.contains(me)),
         };

@@ -118,9 +118,9 @@ impl NodeClock {
     pub(super) fn choose_time(&mut self, state: &NodeState, log: &mut Outputs, now: Moment) {
         let (peers, may_decide_alone) = self.clock_voters(state);
         let is_member = state.gossip.cluster().is_some();
-        let has_old_member = state.members().any(|it| {
-            it.features & CLUSTER_TIME == 0 && state.majority_tracker.counts_toward_majority(it)
-        });
+        let has_old_member = state
+            .members()
+            .any(|it| it.features & CLUSTER_TIME == 0 && state.counts_toward_majority(it));
         let Some(time) = self.time.as_mut().filter(|_| is_member) else { return };
         let (before, was_checked) = (time.offset(), time.is_checked());
         time.choose(now, &peers, may_decide_alone, has_old_member);
@@ -143,8 +143,9 @@ impl NodeClock {
             return (BTreeSet::new(), true);
         }
         let me = state.me();
-        let others = || state.members().filter(|it| it.id != me && it.features & CLUSTER_TIME != 0);
-        let voters = others().filter(|it| state.majority_tracker.counts_toward_majority(it));
+        let others =
+            || state.expected_members().filter(|it| it.id != me && it.features & CLUSTER_TIME != 0);
+        let voters = others().filter(|it| state.counts_toward_majority(it));
         let voters = voters.filter(|it| !state.heartbeats.is_passive(it.id));
         let may_return = |it: &Member| {
             it.may_hold_data() || it.has_stopped() && !state.has_grace_expired_without_data(it)

@@ -202,13 +202,13 @@ impl Node {
         self.leave.must_exit && self.no_other_member_can_take_slots()
     }
 
-    /// Whether a member is dead but not excluded by a majority. It may only be cut off, and accept
+    /// Whether a member is dead but not retired. It may only be cut off, and accept
     /// popped elements later.
     fn has_dead_member(&self) -> bool {
-        self.state.gossip.members().any(|member| {
-            member.state == State::Dead
-                && self.state.majority_tracker.counts_toward_majority(member)
-        })
+        self.state
+            .gossip
+            .members()
+            .any(|member| member.state == State::Dead && self.state.counts_toward_majority(member))
     }
 
     /// Whether no other member can take slots, now or soon.

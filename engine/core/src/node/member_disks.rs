@@ -37,8 +37,9 @@ impl SlowDisks {
                 self.0.insert(member.id, since);
                 fault = fault.filter(|_| now.since(since) >= SLOW_DISK_TIMEOUT);
             }
-            let is_expected = member.may_hold_data()
+            let may_return = member.may_hold_data()
                 || member.has_stopped() && !state.has_grace_expired_without_data(member);
+            let is_expected = may_return && !state.retirements.is_retired(member);
             let is_old = member.features & DURABLE_VOTERS == 0;
             disks.push(MemberDisk {
                 node: member.id,
@@ -47,7 +48,7 @@ impl SlowDisks {
                 is_old,
                 lacks_parallel_commit: member.features & PARALLEL_COMMIT == 0,
                 lacks_hidden_keys: member.features & RELEASE_0_6 == 0,
-                acknowledges_pops_early: member.features & RELEASE_0_7 == 0,
+                acknowledges_pops_early: may_return && member.features & RELEASE_0_7 == 0,
                 fault,
                 has_trouble: report.is_some_and(|it| it.disk_trouble > 0),
                 lacks_vote_space: report.is_some_and(|it| it.lacks_vote_space),

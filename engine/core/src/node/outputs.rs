@@ -35,6 +35,7 @@ impl Outputs {
         self.queue.push_back(NodeOutput::View(ClusterView {
             members: node.members.clone(),
             unstored_peers: node.unstored_peers.clone(),
+            retired_nodes: node.retired_nodes.clone(),
             target: node.target.clone(),
             is_rebalancing_paused: node.is_rebalancing_paused(),
             conditions: self.view.conditions.clone(),

@@ -40,6 +40,8 @@ impl Node {
             Some("no cluster found yet".into())
         } else if self.state.is_leaving {
             Some(if self.state.gossip.me().returns { "stopping" } else { "leaving" }.into())
+        } else if !self.is_full_member(self.state.gossip.me()) {
+            Some("this node was retired, and waits until a majority has stored its return".into())
         } else if self.polling.is_loading_dump {
             Some("loading an RDB file".into())
         } else if self.links.has_stalled_shard {
@@ -111,7 +113,7 @@ impl Node {
                 && member.is_durable_voter()
                 && self.state.last_tick.since(since) < FIRST_ELECTIONS_TIME_MAX
         };
-        let holders = self.members().filter(|it| it.may_hold_data());
+        let holders = self.state.expected_members().filter(|it| it.may_hold_data());
         let absent = holders.filter(|it| !it.state.is_live() || !it.is_durable_voter()).count();
         self.has_disk_majority()
             && 2 * absent < usize::from(self.state.gossip.me().copies)
@@ -183,9 +185,9 @@ impl Node {
         }
     }
 
-    /// Members that may hold entries and are not live.
+    /// Members that may hold entries, and are neither live nor retired.
     pub(super) fn absent_members(&self) -> impl Iterator<Item = &Member> {
-        self.members().filter(|member| member.may_hold_data() && !member.state.is_live())
+        self.state.expected_members().filter(|it| it.may_hold_data() && !it.state.is_live())
     }
 
     /// Whether a member has stopped with data on its disk, and is not back though its grace period
@@ -193,7 +195,28 @@ impl Node {
     pub fn is_overdue(&self, member: &Member) -> bool {
         member.has_stopped()
             && member.may_hold_data()
-            && (self.state.is_past_grace(member) || self.awaited_members_reason().is_some())
+            && (self.state.is_past_grace(member)
+                || self.state.retirements.is_retired(member)
+                || self.awaited_members_reason().is_some())
+    }
+
+    /// `None` unless the member is retired and absent.
+    #[doc(hidden)]
+    pub fn retirement_of(&self, member: &Member) -> Option<super::Retirement> {
+        self.state.retirements.retirement_of(member)
+    }
+
+    /// Whether the member may vote and hold slots: it is not retired, or its return is stored.
+    #[doc(hidden)]
+    pub fn is_full_member(&self, member: &Member) -> bool {
+        self.state.retirements.is_full_member(member)
+    }
+
+    /// The retired members for which this cache would still wait after losing most of its nodes.
+    #[doc(hidden)]
+    pub fn retired_members_awaited_after_loss(&self) -> impl Iterator<Item = &str> {
+        let waits = self.state.awaits_retired_members_after_loss();
+        self.state.retired_nodes.iter().filter(move |_| waits).map(|node| node.name.as_str())
     }
 
     /// If this node is one of several bootstrap nodes: how many are expected, and the others that

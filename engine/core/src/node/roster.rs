@@ -5,9 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use piccolo_gossip::{Gossip, Member, Roster, State};
+use piccolo_gossip::{Member, Roster, State};
 use piccolo_schema::features;
-use piccolo_schema::ids::Slot;
 
 use super::NodeState;
 use super::view::instances::Instances;
@@ -77,12 +76,11 @@ impl RosterState {
     }
 
     /// The members that a recovery poll has to query before a leaderless slot can recover.
-    pub(super) fn recovery_poll_members(
-        &self,
-        gossip: &Gossip,
-        instances: &Instances,
-    ) -> PollMembers {
-        let all = || gossip.members().filter(|member| member.may_hold_data());
+    pub(super) fn recovery_poll_members(&self, state: &NodeState) -> PollMembers {
+        let (gossip, instances) = (&state.gossip, &state.member_instances);
+        let omits_retired = state.may_omit_retired_members();
+        let is_omitted = |member: &Member| omits_retired && state.retirements.is_retired(member);
+        let all = || gossip.members().filter(|it| it.may_hold_data() && !is_omitted(it));
         let others = || all().filter(|member| member.id != gossip.me().id);
         let unaware = others().filter(|member| member.features & features::RECOVERY_POLLS == 0);
         let wiped = gossip.members().filter(|member| has_lost_replicas(member, instances));
@@ -100,20 +98,6 @@ impl RosterState {
             wiped: wiped.map(|member| member.id).collect(),
         }
     }
-}
-
-/// Whether the nodes that have returned from an outage hold every replica, although they are a
-/// minority of the roster. The absent members then cannot serve any slot behind a partition,
-/// and need not count toward the majority of members.
-pub(super) fn has_replaced_absent_roster_members(state: &NodeState) -> bool {
-    if state.majority_tracker.sees_majority_now() || state.shard_totals.unrouted > 0 {
-        return false;
-    }
-    let current =
-        state.node_reports().filter(|(id, _)| *id == state.me() || state.has_recent_reply(*id));
-    let complete = current.map(|(_, report)| u32::from(report.led.saturating_sub(report.short)));
-    complete.sum::<u32>() == u32::from(Slot::COUNT)
-        && state.members().filter(|it| it.may_hold_data()).all(Member::is_durable_voter)
 }
 
 /// Whether a member's replicas were lost without being handed over.

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use piccolo_gossip::Member;
+use piccolo_gossip::{Member, State};
 use piccolo_schema::features::STORED_SETTINGS;
 use piccolo_schema::time::Moment;
 
+use super::retirement::default_hide_after;
 use super::users::member_view;
 use super::{Node, NodeAction};
 use crate::register::{Table, Voters};
-use crate::shard::storable::{REPLICAS, names, parse_replicas};
+use crate::shard::storable::{HIDE_RETIRED_AFTER, REPLICAS, names, parse_replicas};
 use crate::users::{SharedUsers, StoredSettings};
 
 /// The stored settings, and what the node has last told them and read from them.
@@ -18,6 +19,7 @@ pub(super) struct NodeSettings {
     pub(super) shared: Arc<SharedUsers>,
     voters: Voters,
     table: Arc<Table<StoredSettings>>,
+    generation: u64,
     /// The value of `--replicas`.
     own_replicas: u8,
 }
@@ -29,7 +31,8 @@ impl Node {
         let (voters, table) = Default::default();
         let own_replicas = self.state.gossip.me().copies;
         shared.settings.publish(REPLICAS, own_replicas.to_string());
-        self.settings = Some(NodeSettings { shared, voters, table, own_replicas });
+        shared.settings.publish(HIDE_RETIRED_AFTER, default_hide_after().to_owned());
+        self.settings = Some(NodeSettings { shared, voters, table, generation: 0, own_replicas });
         self.apply_settings_table(self.state.last_tick);
     }
 
@@ -38,12 +41,14 @@ impl Node {
         self.settings.as_ref().is_some_and(|it| it.table.read_only().is_on)
     }
 
+    pub(super) fn has_new_settings_table(&self) -> bool {
+        self.settings.as_ref().is_some_and(|it| it.generation != it.shared.settings.generation())
+    }
+
     pub(super) fn update_settings(&mut self, now: Moment) {
-        self.apply_settings_table(now);
-        if !self.are_users_connected() {
-            return;
+        if self.are_users_connected() {
+            self.difference_log.check(&self.state, &mut self.outputs, now);
         }
-        self.difference_log.check(&self.state, &mut self.outputs, now);
         let voters = self.settings_voters(now);
         if let Some(settings) = self.settings.as_mut().filter(|it| it.voters != voters) {
             settings.shared.settings.set_voters(voters.clone(), now);
@@ -51,9 +56,10 @@ impl Node {
         }
     }
 
-    /// Logs the changes in a new table, and advertises its number of replicas.
-    fn apply_settings_table(&mut self, now: Moment) {
+    /// Logs the changes in a new table, advertises its number of replicas, and adopts its records.
+    pub(super) fn apply_settings_table(&mut self, now: Moment) {
         let Some(settings) = &mut self.settings else { return };
+        settings.generation = settings.shared.settings.generation();
         let table = settings.shared.settings.table();
         let before = std::mem::replace(&mut settings.table, table.clone());
         if Arc::ptr_eq(&before, &table) {
@@ -70,6 +76,16 @@ impl Node {
         let stored = stored.filter(|_| !self.state.gossip.me().is_cache());
         let replicas = stored.unwrap_or(settings.own_replicas);
         self.state.gossip.set_copies(now, replicas);
+        self.state.adopt_member_records(&table, &mut self.outputs);
+    }
+
+    /// Proposes the retirements, returns and replacements that are due.
+    pub(super) fn propose_member_records(&mut self, now: Moment) {
+        if let Some(settings) = self.settings.as_ref().filter(|_| self.are_users_connected()) {
+            let changes =
+                self.retirement_proposer.take_due_changes(&self.state, &settings.table, now);
+            settings.shared.settings.change_member_records(changes, now);
+        }
     }
 
     fn settings_voters(&self, now: Moment) -> Voters {
@@ -77,18 +93,25 @@ impl Node {
         let is_new = |it: &&Member| it.features & STORED_SETTINGS != 0;
         // Members that are stopped together must not return as a majority that has missed a change.
         let counts = |it: &&Member| {
-            self.state.majority_tracker.counts_toward_majority(it)
-                || has_three && it.has_stopped() && it.has_disk() && now.since(it.since) < grace
+            let is_restarting =
+                has_three && it.has_stopped() && it.has_disk() && now.since(it.since) < grace;
+            (it.state != State::Left || is_restarting)
+                && self.is_full_member(it)
+                && !self.retirement_proposer.is_retiring(it, now)
         };
         let members = || self.state.gossip.members().filter(is_new);
         let has_old_member = self.state.gossip.members().any(|it| !is_new(&it) && counts(&it));
         Voters {
             me: self.me(),
             has_three: has_three && !has_old_member,
-            members: members().map(|it| (it.name.clone(), member_view(it, now, grace))).collect(),
+            members: members()
+                .map(|it| (it.name.clone(), member_view(&self.state, it, now)))
+                .collect(),
             nodes: members().filter(counts).map(|it| it.id).collect(),
             dead: members().filter(|it| !it.state.is_live()).map(|it| it.id).collect(),
             has_old_member,
+            // After an outage, the members must agree on who is retired before any slot recovers.
+            awaits_leader: !self.are_users_connected(),
             ..Voters::default()
         }
     }

@@ -7,9 +7,9 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::cache::NodeCache;
-use super::{Instances, Majority, NodeConfig, Observed, Reports};
+use super::{Instances, Majority, NodeConfig, Observed, Reports, Retirements};
 use crate::lease_grants::{Heartbeats, is_large_cluster};
-use crate::shard::{Members, TargetPlacement};
+use crate::shard::{Members, NodeView, TargetPlacement};
 
 /// The parts of a node read this, and not each other.
 #[derive(Debug)]
@@ -21,6 +21,7 @@ pub(super) struct NodeState {
     pub(super) heartbeats: Heartbeats,
     /// Decides whether this node sees a majority of the members.
     pub(super) majority_tracker: Majority,
+    pub(super) retirements: Retirements,
     /// When this node entered its cluster.
     pub(super) entered_cluster_at: Option<Moment>,
     /// This node has been ready at least once since it started.
@@ -31,6 +32,8 @@ pub(super) struct NodeState {
     pub(super) members: Arc<Members>,
     /// The peers in `members` that the roster on disk may not list yet.
     pub(super) unstored_peers: Vec<NodeId>,
+    /// The retired members that `members` omits, and whose processes may still run.
+    pub(super) retired_nodes: Vec<NodeView>,
     pub(super) target: Arc<TargetPlacement>,
     pub(super) last_tick: Moment,
     /// The slot and replica counts that the shards last published, summed.
@@ -101,15 +104,17 @@ impl NodeState {
         self.last_tick.since(member.since) >= self.config.down_grace
     }
 
-    /// The members that can hold slots. A dead member counts until it is removed, since this node
-    /// may be the one that is cut off.
+    /// The members that can hold slots. A dead member counts until it is removed or retired,
+    /// since this node may be the one that is cut off.
     pub(super) fn slot_holders(&self, now: Moment) -> impl Iterator<Item = &Member> {
         let stays = move |member: &&Member| match member.state {
             State::Left => member.may_hold_data() || self.is_restarting(member, now),
             State::Dead => true,
             _ => member.said != State::Leaving || member.returns,
         };
-        self.gossip.members().filter(|member| member.weight > 0).filter(stays)
+        self.members()
+            .filter(|it| it.weight > 0 && self.retirements.is_full_member(it))
+            .filter(stays)
     }
 
     /// Whether a member is stopping, or has stopped, for a restart within the grace period. A

@@ -61,6 +61,8 @@ impl Node {
         let (now, mut observes) = (system.moment, input.is_status_wanted);
         // The node must know the time of the WAL's last block before it enters its cluster.
         observes |= self.polling.is_replaying && !input.is_replaying;
+        self.state.retirements.wall_time =
+            self.time_offset().map_or(system, |it| it.correct(system)).wall;
         self.polling.is_replaying = input.is_replaying;
         self.polling.is_loading_dump = input.is_loading_dump;
         if self.is_poll_due(now) {
@@ -209,7 +211,8 @@ impl Node {
             self.warn_of_name_refusals(now);
             self.needs_view_refresh |= self.pacing.take_due_view_refresh(&self.state, now);
         }
-        self.needs_view_refresh |= self.state.has_new_active_list();
+        self.needs_view_refresh |=
+            self.state.has_new_active_list() || self.has_new_settings_table();
         self.drain_gossip_actions(now);
         if !self.state.has_left {
             self.outputs.extend(

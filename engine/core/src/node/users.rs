@@ -1,14 +1,13 @@
 //! Connects the [users](crate::users) to the membership.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
 use piccolo_schema::features::{HAS_USER_TABLE, USER_VOTERS, USERS};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
-use super::Node;
+use super::{Node, NodeState};
 use crate::register::{MemberView, Presence, Replica, Voters};
 use crate::users::SharedUsers;
 
@@ -73,16 +72,16 @@ impl Node {
     pub(super) fn update_user_voters(&mut self, now: Moment) {
         let is_cache = self.is_cache();
         let Some(users) = self.users.as_mut().filter(|it| it.voters.is_some()) else { return };
-        let counts = |member: &Member| self.state.majority_tracker.counts_toward_majority(member);
+        let counts = |member: &Member| self.state.counts_toward_majority(member);
         let voting =
             || self.state.gossip.members().filter(|it| counts(it) && it.features & USERS != 0);
         let me = self.state.gossip.me().id;
         let is_restarting =
             |it: &Member| it.has_stopped() && now.since(it.since) < self.state.config.down_grace;
-        let mut expected = self.state.gossip.members().filter(|it| counts(it) || is_restarting(it));
+        let mut expected =
+            self.state.expected_members().filter(|it| counts(it) || is_restarting(it));
         let with_users = || self.state.gossip.members().filter(|it| it.features & USERS != 0);
-        let view =
-            |it: &Member| (it.name.clone(), member_view(it, now, self.state.config.down_grace));
+        let view = |it: &Member| (it.name.clone(), member_view(&self.state, it, now));
         let mut holders =
             with_users().filter(|it| counts(it) || it.has_disk() && it.may_hold_data());
         let voters = Voters {
@@ -93,6 +92,7 @@ impl Node {
             nodes: voting().map(|member| member.id).collect(),
             dead: with_users().filter(|it| !it.state.is_live()).map(|member| member.id).collect(),
             has_old_member: expected.any(|member| member.features & USERS == 0),
+            awaits_leader: false,
             has_table: holders.any(|it| it.id != me && it.features & HAS_USER_TABLE != 0),
         };
         if users.voters.as_ref() != Some(&voters) {
@@ -105,8 +105,10 @@ impl Node {
     }
 }
 
-pub(super) fn member_view(member: &Member, now: Moment, grace: Duration) -> MemberView {
-    let is_overdue = !member.state.is_live() && now.since(member.since) >= grace;
+pub(super) fn member_view(state: &NodeState, member: &Member, now: Moment) -> MemberView {
+    let is_retired = !state.retirements.is_full_member(member);
+    let is_overdue = !member.state.is_live()
+        && (is_retired || now.since(member.since) >= state.config.down_grace);
     let has_disk = member.has_disk();
     let presence = match member.state {
         State::Left if member.has_stopped() && (has_disk || !is_overdue) => Presence::Stopped,
@@ -116,5 +118,5 @@ pub(super) fn member_view(member: &Member, now: Moment, grace: Duration) -> Memb
         _ => Presence::Live,
     };
     let lists_voters = member.features & USER_VOTERS != 0;
-    MemberView { id: member.id, presence, is_overdue, has_disk, lists_voters }
+    MemberView { id: member.id, presence, is_overdue, is_retired, has_disk, lists_voters }
 }

@@ -7,6 +7,7 @@ pub(super) mod ring;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use piccolo_gossip::{Member, Report, State};
 use piccolo_ring::group::placeholder_for;
@@ -15,7 +16,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::pacing::QUIET_INTERVAL;
-use super::roster::{has_kept_wal, has_replaced_absent_roster_members};
+use super::roster::has_kept_wal;
 use super::{Node, NodeAction, Persistence, advice, differences};
 use crate::interface::Conditions;
 use crate::lease_grants::PeerLeases;
@@ -27,6 +28,9 @@ use crate::shard::{
 /// its limit. Our own limit does not throttle the leaders here, so they would overfill that node
 /// before its next report.
 const SMALLER_NODE_FULL_UNTIL_PERCENT: u64 = 75;
+
+/// A node that enters its cluster has learned by then which of the dead members are retired.
+const MINORITY_WARNING_AFTER: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Recomputes the member view and the target placement, and sends the shards what has changed.
@@ -47,6 +51,8 @@ impl Node {
         self.awaits_bootstrap_nodes &= self.state.gossip.members().count() < 3
             && self.state.gossip.members().all(|member| member.state != State::Left);
         self.state.refresh_reports(now);
+        self.apply_settings_table(now);
+        self.state.apply_member_records();
         let mut members = self.build_membership_view(now);
         let lease = self.lease_peers.longest_timing(now).lease();
         self.state.heartbeats.set_peers(
@@ -60,13 +66,20 @@ impl Node {
             },
         );
         members.bonds = self.state.heartbeats.leases().clone();
-        self.exclude_dead_from_majority(&members, now);
+        self.warn_of_minority(&members, now);
+        self.retirement_proposer.observe(&self.state, now);
         self.update_user_voters(now);
         self.update_settings(now);
+        self.propose_member_records(now);
         self.state.gossip.set_reachable_until(self.peer_reachability_deadlines(now));
         self.allow_takeovers(now);
         let unstored_peers = self.unstored_peers(&members);
-        if members != *self.state.members || unstored_peers != self.state.unstored_peers {
+        let retired_nodes = self.retired_nodes();
+        if members != *self.state.members
+            || unstored_peers != self.state.unstored_peers
+            || retired_nodes != self.state.retired_nodes
+        {
+            self.state.retired_nodes = retired_nodes;
             (self.state.members, self.state.unstored_peers) = (Arc::new(members), unstored_peers);
             self.outputs.push_view(&self.state);
         }
@@ -85,6 +98,11 @@ impl Node {
                 && members.peers.iter().any(|peer| peer.id == node.id)
         };
         members.nodes.iter().filter(is_unstored).map(|node| node.id).collect()
+    }
+
+    fn retired_nodes(&self) -> Vec<NodeView> {
+        let dead = self.members().filter(|member| member.state == State::Dead);
+        dead.filter(|member| self.state.retirements.is_retired(member)).map(node_view).collect()
     }
 
     /// Sends the shards the conditions if they have changed.
@@ -132,9 +150,11 @@ impl Node {
     /// For each other member that counts toward the majority, until when it is known reachable.
     fn peer_reachability_deadlines(&self, now: Moment) -> Vec<Moment> {
         let me = self.state.gossip.me().id;
-        let others = self.state.gossip.members().filter(|member| {
-            member.id != me && self.state.majority_tracker.counts_toward_majority(member)
-        });
+        let others = self
+            .state
+            .gossip
+            .members()
+            .filter(|member| member.id != me && self.state.counts_toward_majority(member));
         let deadline = |node| match self.state.heartbeats.last_answered_send_time(node) {
             // The deadline must outlast the next refresh.
             _ if self.state.is_in_large_cluster() && self.has_recent_reply(node) => {
@@ -146,22 +166,13 @@ impl Node {
         others.map(|member| deadline(member.id)).collect()
     }
 
-    /// Excludes long-dead members from the majority, and warns if the live ones are a minority.
-    fn exclude_dead_from_majority(&mut self, members: &Members, now: Moment) {
-        let has_replaced_roster = has_replaced_absent_roster_members(&self.state);
-        self.state.majority_tracker.update_excluded(&self.state.gossip, |member| {
-            // A member that died before this node joined has been dead about as long as the others
-            // think. Wait until the whole table has arrived: a part may look like a majority.
-            let died_before_join =
-                !self.state.member_instances.was_live(member.id) && self.state.target.settled;
-            members.majority
-                && (self.state.config.is_dead_past_grace(member, now) || died_before_join)
-                || has_replaced_roster && member.is_known_only_from_roster()
-        });
-        let absent =
-            self.state.gossip.members().filter(|member| member.state == State::Dead).count();
+    /// Warns if the live members are a minority.
+    fn warn_of_minority(&mut self, members: &Members, now: Moment) {
+        let absent = self.state.expected_members().filter(|it| it.state == State::Dead).count();
+        let is_new =
+            self.state.entered_cluster_at.is_none_or(|at| now.since(at) < MINORITY_WARNING_AFTER);
         let has_majority = members.majority || self.has_disk_majority();
-        let is_minority = !has_majority && absent > 0 && !self.roster_state.is_resuming;
+        let is_minority = !has_majority && absent > 0 && !is_new && !self.roster_state.is_resuming;
         if self.warning_state.should_warn_of_minority(is_minority) {
             self.outputs.push(NodeAction::Warn(advice::minority_warning(absent)));
         }
@@ -176,21 +187,20 @@ impl Node {
         let (mut nodes, mut peers) = (Vec::new(), Vec::new());
         for member in self.state.gossip.members() {
             let left = member.state == State::Left;
+            let is_retired = self.state.retirements.is_retired(member);
             if left {
                 over.insert(member.id);
-            } else if self.state.config.is_dead_past_grace(member, now) {
+            } else if is_retired || self.state.config.is_dead_past_grace(member, now) {
                 gone.insert(member.id);
             } else if member.id != me {
                 peers.push(PeerView { id: member.id, address: member.peer });
             }
-            if !left {
+            if !left && !is_retired {
                 nodes.push(node_view(member));
             }
         }
-        let seen = self.state.majority_tracker.are_most_members_live(&self.state.gossip);
-        let roll = self
-            .roster_state
-            .recovery_poll_members(&self.state.gossip, &self.state.member_instances);
+        let seen = majority::are_most_members_live(&self.state);
+        let roll = self.roster_state.recovery_poll_members(&self.state);
         if roll.calls != PollMode::Never && self.absent_members().next().is_none() {
             // No member is absent, so there can be no other side of a partition.
             self.state.majority_tracker.skip_hold_down();

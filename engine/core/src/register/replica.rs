@@ -138,7 +138,7 @@ impl<V: Value> Replica<V> {
         if voters.nodes != self.voters.nodes {
             self.proposer.restart_round();
         }
-        if self.awaits_members {
+        if self.awaits_members || self.voters.awaits_leader {
             self.awaits_all_voters_until = now + LEASE;
         }
         if voters.has_old_member && !self.voters.has_old_member && self.table.is_replicated() {
@@ -228,7 +228,9 @@ impl<V: Value> Replica<V> {
         self.renew_lease(now);
         let table = if theirs < ours { self.table.encoded() } else { &[] };
         // This node may decide without an instance that it does not know, so it gives that no vote.
-        let is_known = self.voters.members.values().any(|it| it.id == request.from);
+        // Nor does it vote for a retired one, which may not know of that.
+        let is_known =
+            self.voters.members.values().any(|it| it.id == request.from && !it.is_retired);
         let from = if is_known { self.voters.me } else { NodeId::NONE };
         let (progress, voter_id) = (self.own_progress(), self.voter_id_of(self.voters.me, now));
         let lease_left = self.lease_to_delegate(now).filter(|_| request.is_long);
@@ -286,7 +288,8 @@ impl<V: Value> Replica<V> {
 
     fn renew_lease(&mut self, now: Moment) {
         self.track_unknown_voters(now);
-        self.confirmed_until = if self.awaits_members || self.awaits_first_answers(now) {
+        let is_starting = self.awaits_members || self.voters.awaits_leader;
+        self.confirmed_until = if is_starting || self.awaits_first_answers(now) {
             Moment(0)
         } else if self.table.is_replicated() {
             let of = |node| self.confirmation_by(node);
@@ -318,7 +321,7 @@ impl<V: Value> Replica<V> {
                 .voters
                 .members
                 .values()
-                .any(|it| it.has_disk && it.presence == Presence::Unheard)
+                .any(|it| it.has_disk && it.presence == Presence::Unheard && !it.is_retired)
     }
 
     /// A node that starts first hears all live members: one may have the only current table.

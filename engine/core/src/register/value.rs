@@ -84,6 +84,11 @@ pub(crate) trait Value: Clone + Debug + Default {
         false
     }
 
+    /// Whether a change waits until a quorum has stored the table to which it applies.
+    fn needs_durable_table(_: &Self::Change) -> bool {
+        false
+    }
+
     /// Whether a change counts toward [`LARGE_CHANGES_MAX`](super::LARGE_CHANGES_MAX).
     fn is_large(_: &Self::Change) -> bool {
         false

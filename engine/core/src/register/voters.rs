@@ -26,6 +26,8 @@ pub(crate) struct MemberView {
     pub(crate) presence: Presence,
     /// It has been absent for the whole grace period.
     pub(crate) is_overdue: bool,
+    /// It is retired, or its return is not stored yet.
+    pub(crate) is_retired: bool,
     /// It has a data directory, so it can lead slots after a restart without all other members.
     pub(crate) has_disk: bool,
     /// Its version reads tables that list their voters.
@@ -35,6 +37,11 @@ pub(crate) struct MemberView {
 impl MemberView {
     /// Whether it may serve clients behind a partition, now or after a restart.
     pub(super) fn may_serve(&self) -> bool {
+        !self.is_retired && self.may_return()
+    }
+
+    /// Whether it runs, or may run again with the keys that it has.
+    pub(super) fn may_return(&self) -> bool {
         match self.presence {
             Presence::Live | Presence::Dead | Presence::Unheard => true,
             Presence::Stopped => self.has_disk,
@@ -59,6 +66,8 @@ pub(crate) struct Voters {
     pub(crate) dead: BTreeSet<NodeId>,
     /// Some member's version lacks the register.
     pub(crate) has_old_member: bool,
+    /// The node knows no slot's leader, so it only exchanges tables, and has no lease.
+    pub(crate) awaits_leader: bool,
     /// Some other member advertises a table.
     pub(crate) has_table: bool,
 }
@@ -69,7 +78,8 @@ impl Voters {
         let expected = self
             .members
             .values()
-            .filter(|it| it.presence != Presence::Departed && (it.has_disk || !it.is_overdue));
+            .filter(|it| it.presence != Presence::Departed && !it.is_retired)
+            .filter(|it| it.has_disk || !it.is_overdue);
         expected.clone().all(|it| it.lists_voters) && expected.count() > 1
     }
 

@@ -71,6 +71,8 @@ pub(crate) struct Context {
     pub(crate) started_at_wall: UnixMillis,
     pub(crate) members: Arc<Members>,
     pub(crate) conditions: Conditions,
+    /// The retired members that `members` omits, and whose processes may still run.
+    pub(crate) retired_nodes: Vec<members::NodeView>,
     /// The node sees a change after [`Self::publish_report`].
     pub(crate) report: ShardReport,
     /// Includes this node's own. The first shard updates them, and sends its siblings a copy.
@@ -138,6 +140,7 @@ impl Context {
             started_at_wall: now.wall,
             members: Arc::default(),
             conditions: Conditions::default(),
+            retired_nodes: Vec::new(),
             report: ShardReport::default(),
             announcements: Arc::default(),
             earlier_grants_end: Moment(0),

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use piccolo_admin_api::settings::{ChangeStatus, SettingStatus, SettingsReply};
 use piccolo_schema::time::Moment;
 
-use super::{AnyTable, Assignment, StoredSettings, UserTable, lock};
+use super::{AnyTable, Assignment, RecordChange, SettingsChange, StoredSettings, UserTable, lock};
 use crate::register::{Origin, Replica, Table, Version, Voters};
 use crate::shard::Setting;
 use crate::shard::compared::Codes;
@@ -17,6 +18,11 @@ use crate::shard::storable::{self, ShardSettings};
 
 /// How many changes from the admin port a node remembers, finished or not.
 const ADMIN_CHANGES_MAX: usize = 64;
+
+/// The client id for changes of the members' records. No client or admin change has it.
+const RECORDS_CLIENT_ID: u64 = u64::MAX;
+/// How long such a change may wait. After that, its reasons may no longer hold.
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Valkey's name for `--zone` in CONFIG.
 const ZONE: &str = "availability-zone";
@@ -155,6 +161,21 @@ impl SharedSettings {
         });
     }
 
+    /// Proposes `changes`, unless earlier ones are unfinished. The outcome is of no use: the caller
+    /// reads the table, and repeats what is still due.
+    pub(crate) fn change_member_records(&self, changes: Vec<RecordChange>, now: Moment) {
+        if changes.is_empty() && !self.is_active() {
+            return;
+        }
+        self.with_replica(|replica| {
+            let has_finished = replica.take_outcome(RECORDS_CLIENT_ID).is_some();
+            if !changes.is_empty() && !has_finished && !replica.has_change_of(RECORDS_CLIENT_ID) {
+                let origin = Origin::unaudited(RECORDS_CLIENT_ID, now + RECORDS_TIMEOUT);
+                replica.propose(SettingsChange::Record(changes), origin);
+            }
+        });
+    }
+
     /// Changes the state, and tells the shards whether that gives them work.
     fn update<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = lock(&self.state);
@@ -285,7 +306,7 @@ impl SharedSettings {
                 let client_id = u64::MAX - change.id;
                 if let Some(assignment) = assignment.take() {
                     let origin = Origin::unaudited(client_id, deadline);
-                    replica.propose(vec![assignment], origin);
+                    replica.propose(SettingsChange::Assign(vec![assignment]), origin);
                 }
                 if let Some(outcome) = replica.take_outcome(client_id) {
                     (change.finished, change.error) = (true, outcome.err());

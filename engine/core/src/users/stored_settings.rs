@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::member_record::{MemberRecord, RecordChange, Stage, key_of, member_in};
 use crate::register::table::parse_number;
 use crate::register::{Errors, LeasePolicy, MergePolicy, Outcome, Value, Version, VoterPolicy};
 use crate::shard::protocol::direct::Direct;
@@ -11,7 +12,8 @@ use crate::shard::storable::READ_ONLY;
 const UNKNOWN_ERROR: &str = "UNKNOWN too few members have stored the change of settings, which may \
     still take effect: see `piccolo status`";
 
-/// The settings by name. Those of a later version are kept, although this one ignores them.
+/// The settings by name, and the [records of members](MemberRecord). Entries of a later version are
+/// kept, although this one ignores them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoredSettings(BTreeMap<String, Entry>);
 
@@ -20,6 +22,13 @@ struct Entry {
     /// `None` once the setting is unset.
     value: Option<String>,
     changed_at_millis: u64,
+}
+
+/// A change of the table.
+#[derive(Clone, Debug)]
+pub(crate) enum SettingsChange {
+    Assign(Vec<Assignment>),
+    Record(Vec<RecordChange>),
 }
 
 /// A change of one setting.
@@ -60,6 +69,31 @@ impl StoredSettings {
         self.0.get(name).map_or(0, |entry| entry.changed_at_millis)
     }
 
+    /// The records by the names of their members.
+    pub(crate) fn member_records(&self) -> impl Iterator<Item = (String, MemberRecord)> {
+        self.0.iter().filter_map(|(key, entry)| {
+            Some((member_in(key)?, MemberRecord::parse(entry.value.as_deref()?)))
+        })
+    }
+
+    /// The change that replaces the record which `member` has in this table.
+    pub(crate) fn record_change(&self, member: &str, record: MemberRecord) -> RecordChange {
+        let read_at_millis = self.changed_at_millis(&key_of(member));
+        RecordChange { member: member.to_owned(), read_at_millis, record }
+    }
+
+    fn record(&mut self, change: &RecordChange, now_millis: u64) {
+        let entry = self.0.entry(key_of(&change.member)).or_default();
+        if entry.changed_at_millis == change.read_at_millis {
+            let mut record = change.record.clone();
+            if record.stage == Stage::Retired && record.retired_at_millis == 0 {
+                record.retired_at_millis = now_millis;
+            }
+            entry.value = (record != MemberRecord::default()).then(|| record.to_string());
+            entry.changed_at_millis = now_millis.max(entry.changed_at_millis.saturating_add(1));
+        }
+    }
+
     /// Whether `assignment` would change nothing.
     fn includes(&self, assignment: &Assignment) -> bool {
         match assignment.made_at_millis {
@@ -90,7 +124,7 @@ impl StoredSettings {
 }
 
 impl Value for StoredSettings {
-    type Change = Vec<Assignment>;
+    type Change = SettingsChange;
     type Local = ();
 
     const LEASE: LeasePolicy = LeasePolicy::Propose;
@@ -131,13 +165,27 @@ impl Value for StoredSettings {
     }
 
     fn apply(&mut self, change: &Self::Change, version: Version, _: &str) -> Outcome {
-        for assignment in change {
-            self.assign(assignment, version.counter);
+        match change {
+            SettingsChange::Assign(all) => {
+                for assignment in all {
+                    self.assign(assignment, version.counter);
+                }
+            }
+            SettingsChange::Record(all) => {
+                for change in all {
+                    self.record(change, version.counter);
+                }
+            }
         }
         Ok(None)
     }
 
     fn is_redundant(&self, change: &Self::Change) -> bool {
-        change.iter().all(|it| self.includes(it))
+        matches!(change, SettingsChange::Assign(all) if all.iter().all(|it| self.includes(it)))
+    }
+
+    /// So a majority has stored each stage of a member before the next one begins.
+    fn needs_durable_table(change: &Self::Change) -> bool {
+        matches!(change, SettingsChange::Record(_))
     }
 }

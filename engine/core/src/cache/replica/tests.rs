@@ -107,7 +107,13 @@ impl World {
                 members.iter().copied().filter(|it| self.cuts.contains(&(*it, *id))).collect();
             let (members, ended, resigns) =
                 (members.clone(), self.ended.clone(), self.resigning.contains(id));
-            replica.set_membership(Membership { members, silent, ended, resigns });
+            replica.set_membership(Membership {
+                members,
+                silent,
+                ended,
+                resigns,
+                ..Membership::default()
+            });
         }
         (0..steps).try_for_each(|_| {
             self.step();

@@ -103,15 +103,17 @@ impl ListReplica {
 
     /// A node that reaches few active nodes would be excluded again at once.
     fn is_admissible(&self, report: &CacheReport) -> bool {
-        2 * report.suspects.len() <= self.list.nodes.len() && self.membership.is_heard(report.from)
+        2 * report.suspects.len() <= self.list.nodes.len()
+            && self.membership.is_heard(report.from)
+            && !self.membership.inadmissible.contains(&report.from)
     }
 
     /// The list that follows the loss of a quorum. The lost nodes may have excluded any other, so
     /// it admits all members again, and they discard their slots.
     fn reset_list(&self) -> Arc<ActiveList> {
         let number = self.list.number + RESET_SKIPPED_NUMBERS;
-        let nodes = self.membership.members.iter().map(|node| (*node, number)).collect();
-        ActiveList { number, nodes }.into()
+        let admitted = self.membership.members.difference(&self.membership.inadmissible);
+        ActiveList { number, nodes: admitted.map(|node| (*node, number)).collect() }.into()
     }
 
     fn is_reset(&self, next: &ActiveList) -> bool {

@@ -68,7 +68,7 @@ impl RingTracker {
     /// Computes the ring's members from the current membership.
     pub(super) fn compute_ring_members(&self, state: &NodeState, now: Moment) -> RingMembers {
         let mut ring = RingMembers { replication_factor: 1, ..RingMembers::default() };
-        for member in state.gossip.members() {
+        for member in state.members().filter(|it| state.retirements.is_full_member(it)) {
             let (id, restarting) = if is_serving(state, member, now) {
                 (member.id, false)
             } else if state.is_restarting(member, now) {

@@ -217,6 +217,13 @@ impl<V: Value> Replica<V> {
         !is_busy
     }
 
+    /// Whether a change with this client id is unfinished.
+    pub(crate) fn has_change_of(&self, client_id: u64) -> bool {
+        let queued = self.proposer.queue.iter().flat_map(|it| &it.origin);
+        let mut origins = queued.chain(self.proposer.chosen.iter().map(|it| &it.origin));
+        origins.any(|origin| origin.client_id == client_id)
+    }
+
     pub(crate) fn finish(&mut self, origin: &Origin, outcome: Outcome) {
         self.proposer.outcomes.insert(origin.client_id, outcome);
     }
@@ -303,9 +310,13 @@ impl<V: Value> Replica<V> {
     /// Writes the next table if a quorum has promised `ballot`, and returns whether one has.
     fn finish_prepare(&mut self, ballot: Version, now: Moment) -> bool {
         let (version, is_first) = (self.table.version(), !self.table.is_replicated());
+        let needs_durable =
+            self.proposer.queue[0].change.as_ref().is_some_and(V::needs_durable_table);
         let has_promised = |node| {
             let progress = self.progress_of(node);
-            progress.promised == ballot && progress.version <= version
+            progress.promised == ballot
+                && progress.version <= version
+                && (!needs_durable || progress.durable == version)
         };
         let has_stored =
             |node| has_promised(node) && self.progress_of(node).durable_promise == ballot;

@@ -18,8 +18,12 @@ impl<V: Value> Replica<V> {
         of: impl Fn(NodeId) -> T,
     ) -> T {
         let of_majorities = config.lists().map(|list| self.list_value(list, now, &of)).min();
-        let members = self.voters.members.values().filter(|it| it.may_serve());
-        let of_all = members.map(|it| of(it.id)).min().filter(|_| self.knows_all_members(now));
+        // A retired member that stays listed could be part of a majority.
+        let is_listed = |name| config.lists().any(|list| list.contains_key(name));
+        let members = self.voters.members.iter();
+        let members =
+            members.filter(|(name, it)| it.may_serve() || it.may_return() && is_listed(*name));
+        let of_all = members.map(|(_, it)| of(it.id)).min().filter(|_| self.knows_all_members(now));
         of_majorities.flatten().max(of_all).unwrap_or_default()
     }
 

@@ -122,7 +122,9 @@ impl<V: Value> Replica<V> {
     /// Adds the members that answer to `list`, and drops those that have departed or stay absent.
     fn wanted_voters(&self, mut list: VoterList, now: Moment) -> VoterList {
         let members = &self.voters.members;
-        for (name, member) in members.iter().filter(|(_, it)| self.is_responsive(it.id, now)) {
+        for (name, member) in
+            members.iter().filter(|(_, it)| !it.is_retired && self.is_responsive(it.id, now))
+        {
             list.extend(self.voter_id_of(member.id, now).map(|id| (name.clone(), id)));
         }
         list.retain(|name, _| {

@@ -49,12 +49,12 @@ pub struct NodeView {
 /// This node's view of the cluster membership.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Members {
-    /// Every member that has not left, including this node, sorted by name.
+    /// Every member that has neither left nor retired, including this node, sorted by name.
     pub nodes: Vec<NodeView>,
     /// The nodes to keep links to, excluding this node.
     pub peers: Vec<PeerView>,
-    /// Nodes that are treated as gone: dead for longer than the grace period, left, or replaced by
-    /// a newer instance with the same name.
+    /// Nodes that are treated as gone: dead for longer than the grace period, retired, left, or
+    /// replaced by a newer instance with the same name.
     pub gone: BTreeSet<NodeId>,
     /// The subset of `gone` that is known to have exited or to hold no data: nodes that left, were
     /// removed by an operator, or have a newer instance. A node that is only dead may still return.

@@ -17,6 +17,7 @@ use piccolo_wal::SyncPolicy;
 use super::leader::Replicas;
 use super::transactions::leader::stored::in_system_database;
 use crate::shard::context::Context;
+use crate::shard::context::members::NodeView;
 use crate::shard::context::settings::storable::READ_ONLY;
 use crate::shard::env::ShardEnv;
 use crate::shard::protocol::failure::ReplyResult;
@@ -26,7 +27,7 @@ use crate::shard::replicas::read_only::MARKER_KEY;
 use crate::shard::runtime::io::ShardIo;
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
-use crate::users::{Assignment, ReadOnlySetting};
+use crate::users::{Assignment, ReadOnlySetting, SettingsChange};
 
 /// The markers that one request stores, or one tick deletes: a few milliseconds of work.
 const MARKERS_PER_STEP_MAX: usize = 2048;
@@ -74,11 +75,15 @@ pub(crate) async fn list_pop_holders() -> ReplyResult {
     } else {
         BTreeSet::new()
     };
-    let members = with_shard(|shard| shard.env.context.members.clone());
-    let nodes = members.nodes.iter().filter(|node| holders.contains(&node.id));
+    let names: Vec<String> = with_shard(|shard| {
+        let nodes = all_nodes(shard).filter(|node| holders.contains(&node.id));
+        nodes.map(|node| node.name.clone()).collect()
+    });
     Ok(task::reply(|reply| {
-        reply.array(nodes.clone().count());
-        nodes.for_each(|node| reply.bulk(node.name.as_bytes()));
+        reply.array(names.len());
+        for name in &names {
+            reply.bulk(name.as_bytes());
+        }
     }))
 }
 
@@ -113,8 +118,13 @@ async fn run_round(setting: ReadOnlySetting, ready_without: Option<Vec<NodeId>>)
 /// The members that this shard cannot reach, and whose processes may still run.
 fn absent_members(io: &ShardIo<'_>) -> Vec<NodeId> {
     let members = &io.env.context.members;
-    let nodes = members.nodes.iter().map(|node| node.id);
+    let nodes = all_nodes(io).map(|node| node.id);
     nodes.filter(|node| !io.can_reach(*node) && !members.over.contains(node)).collect()
+}
+
+/// The members, including retired ones: those may return with popped elements too.
+fn all_nodes<'a>(io: &'a ShardIo<'_>) -> impl Iterator<Item = &'a NodeView> {
+    io.env.context.members.nodes.iter().chain(&io.env.context.retired_nodes)
 }
 
 /// Whether the receipts tell which members hold popped elements, and all leaders look at them.
@@ -225,7 +235,8 @@ pub(crate) fn tick(replicas: &mut Replicas, env: &mut ShardEnv) {
         }
     } else if settings.table().read_only() < setting {
         let (value, made_at_millis) = (Some("yes".to_owned()), Some(setting.changed_at_millis));
-        let change = vec![Assignment { name: READ_ONLY, value, made_at_millis }];
+        let change =
+            SettingsChange::Assign(vec![Assignment { name: READ_ONLY, value, made_at_millis }]);
         settings.with_replica(|replica| replica.propose_unless(change, |_| true));
     }
 }

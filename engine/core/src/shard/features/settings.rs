@@ -11,7 +11,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
-use crate::users::{Assignment, StoredSettings};
+use crate::users::{Assignment, SettingsChange, StoredSettings};
 
 /// One shard's work for the stored settings.
 #[derive(Debug, Default)]
@@ -83,7 +83,8 @@ impl Clients {
         of_node: Vec<Setting>,
     ) -> bool {
         self.change_register(slots, env, client, Register::Settings(of_node), |users, origin| {
-            users.settings.with_replica(|replica| replica.propose(of_cluster, origin));
+            let change = SettingsChange::Assign(of_cluster);
+            users.settings.with_replica(|replica| replica.propose(change, origin));
             Ok(())
         })
     }

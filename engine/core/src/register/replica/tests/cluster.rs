@@ -123,8 +123,14 @@ impl<V: Value> Cluster<V> {
     pub(super) fn join(&mut self, edit: impl Fn(&mut MemberView)) {
         let at = self.members.len();
         let (id, presence) = (NodeId(at as u128), Presence::Live);
-        let mut member =
-            MemberView { id, presence, is_overdue: false, has_disk: true, lists_voters: true };
+        let mut member = MemberView {
+            id,
+            presence,
+            is_overdue: false,
+            is_retired: false,
+            has_disk: true,
+            lists_voters: true,
+        };
         edit(&mut member);
         self.members.push(member);
         self.replicas.push(Replica::new(V::Local::default()));

@@ -1,10 +1,14 @@
 //! Replicas of the settings table.
 
 use super::*;
-use crate::users::{Assignment, StoredSettings};
+use crate::users::{Assignment, MemberRecord, SettingsChange, Stage, StoredSettings};
 
-fn set(name: &'static str, value: &str) -> Vec<Assignment> {
-    vec![Assignment { name, value: Some(value.into()), made_at_millis: None }]
+fn set(name: &'static str, value: &str) -> SettingsChange {
+    SettingsChange::Assign(vec![Assignment {
+        name,
+        value: Some(value.into()),
+        made_at_millis: None,
+    }])
 }
 
 fn all_store(cluster: &Cluster<StoredSettings>, name: &str, value: &str) -> bool {
@@ -22,6 +26,44 @@ fn settings_of_format_1_open_unless_truncated_and_are_never_taken_for_users() {
     assert_eq!(table.encoded(), bytes);
     assert!((0..bytes.len()).all(|end| decode(&bytes[..end]).is_err()));
     assert_eq!(UserTable::decode(bytes, &UserTable::default()).err(), Some(DecodeError::Damaged));
+}
+
+#[test]
+fn stored_records_of_members_open() {
+    let bytes = include_bytes!("../../../../../../tests/data/settings-1-retired");
+    let table = Table::<StoredSettings>::decode(bytes, &Table::default()).unwrap();
+    let pending = MemberRecord { stage: Stage::Pending, ..MemberRecord::default() };
+    let retired = MemberRecord {
+        stage: Stage::Retired,
+        retired_at_millis: 1_799_120_000_000,
+        replaced_by: Some("db4".into()),
+    };
+    let records: Vec<_> = table.member_records().collect();
+    assert_eq!(records, [("a=b".into(), pending), ("db1".into(), retired)]);
+    assert_eq!(table.encoded(), bytes);
+}
+
+#[test]
+fn a_record_changes_only_if_the_proposer_has_read_its_latest_value() {
+    let mut cluster = Cluster::of_settings(3, 0);
+    let change = |stage| {
+        let record = MemberRecord { stage, ..MemberRecord::default() };
+        SettingsChange::Record(vec![StoredSettings::default().record_change("db1", record)])
+    };
+    for (at, stage) in [(0, Stage::Pending), (1, Stage::Retired)] {
+        assert_eq!(cluster.change(at, change(stage)), Ok(None));
+    }
+    cluster.run(SECOND);
+    assert!(all_store(&cluster, "member:db1", "pending 0"));
+}
+
+#[test]
+fn a_retired_member_gets_no_vote() {
+    let mut cluster = Cluster::of_settings(3, 0);
+    cluster.members[0].is_retired = true;
+    cluster.run(SECOND);
+    assert!(cluster.change(0, set("a", "1")).is_err());
+    assert_eq!(cluster.change(1, set("a", "2")), Ok(None));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use crate::shard::protocol::direct::Direct;
 use crate::shard::protocol::failure::{Cause, cause_of};
 use crate::shard::runtime::call;
 use crate::shard::runtime::io::ShardIo;
-use crate::users::{Assignment, StoredSettings};
+use crate::users::{Assignment, SettingsChange, StoredSettings};
 
 /// The sources of this shard's `notify-keyspace-events`, and the nodes that it was sent to.
 #[derive(Debug, Default)]
@@ -123,7 +123,8 @@ impl EventSetting {
         let settings = &io.env.context.users.shared.settings;
         if self.unstored.is_some() && settings.is_connected() {
             let (value, made_at_millis) = (Some(classes.to_string()), Some(version.0));
-            let change = vec![Assignment { name: EVENTS, value, made_at_millis }];
+            let change =
+                SettingsChange::Assign(vec![Assignment { name: EVENTS, value, made_at_millis }]);
             settings.with_replica(|replica| replica.propose_unless(change, |_| true));
         } else if self.stored.is_some() && !needs_timestamps(&io.env.context) {
             return;

@@ -334,9 +334,9 @@ fn has_replication_factor_above_one(context: &Context) -> bool {
 
 /// Whether an unreachable member may return with replicas that no other node has.
 fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
+    let Members { nodes, gone, .. } = &*env.context.members;
     has_replication_factor_above_one(&env.context)
-        && (env.context.members.gone.iter().any(|node| !env.context.members.over.contains(node))
-            || !env.peers.are_all_reachable())
+        && (nodes.iter().any(|node| gone.contains(&node.id)) || !env.peers.are_all_reachable())
 }
 
 /// Recovers a slot in a new era from the local replica, because the other replicas are permanently

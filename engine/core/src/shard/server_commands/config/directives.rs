@@ -10,7 +10,7 @@ use crate::directives::{self, Change, Definition, Effect, RunningConfig, TABLE};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
-use crate::shard::context::settings::storable::READ_ONLY;
+use crate::shard::context::settings::storable::{HIDE_RETIRED_AFTER, READ_ONLY};
 
 const NO_WAL_ERROR: &str =
     "persistence cannot be turned on at run time: restart the server with this setting";
@@ -130,8 +130,9 @@ pub(super) fn record(context: &Context, name: &[u8], value: &[u8]) -> Option<Str
 pub(super) fn running_config(context: &Context) -> Option<RunningConfig> {
     let redis = context.settings.redis.as_ref().filter(|it| it.config_file.is_some())?;
     let (mut changed, users) = (all(context, ListenerKind::Client), &context.users);
-    // It is no directive, and the data directory keeps it.
+    // These are no directives, and the data directory keeps them.
     changed.remove(READ_ONLY);
+    changed.remove(HIDE_RETIRED_AFTER);
     // `piccolo config set` stores a setting without CONFIG SET.
     changed.retain(|name, _| {
         users.shared.settings.stored(name).is_some() || redis.changed_names().contains(name)
