@@ -555,12 +555,13 @@ stage_simulator() {
   build_simulator
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m tests.tour check
   PICCOLO_SCENARIO=$target/debug/scenario python3 -m unittest tests.tour.test_tools
-  # These five fail unless they reach every path. The first three include local reads.
+  # These six fail unless they reach every path. The first three include local reads.
   "$target/debug/sim" slots --seeds 16
   "$target/debug/sim" messaging --seeds 16
   "$target/debug/sim" transactions --seeds 16
   "$target/debug/sim" cache --seeds 16
   "$target/debug/sim" administration --seeds 16
+  "$target/debug/sim" autoscaler --seeds 20
   "$target/debug/sim" capacity --seeds 3
   "$target/debug/sim" capacity --local-reads --seeds 1 --from 2
   "$target/debug/sim" pairs --sample 24 --rotation "$rotation"
@@ -619,6 +620,9 @@ stage_transaction_seeds() { simulate transactions 1000; }
 
 stage stop-seeds full cargo "1000 clusters whose administrator stops clients (PICCOLO_SEEDS)"
 stage_stop_seeds() { simulate administration 1000; }
+
+stage autoscaler-seeds full cargo "500 clusters whose machines are replaced (PICCOLO_SEEDS)"
+stage_autoscaler_seeds() { simulate autoscaler 500; }
 
 stage capacity-seeds full cargo "500 nearly full clusters with zones (PICCOLO_SEEDS)"
 stage_capacity_seeds() { simulate capacity 500; }

@@ -119,7 +119,6 @@ pub fn run_seed(seed: u64, forces_local_reads: bool) -> Findings {
     let shards: Vec<u16> = (0..nodes).map(|_| rng.random_range(1..=2)).collect();
     let mut world = World::with_replicas(seed, &shards, 3);
     for host in 0..nodes {
-        world.hosts[host].replicates_users = true;
         world.hosts[host].has_local_reads = forces_local_reads || seed % 5 == 2;
         if seed.is_multiple_of(3) {
             world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);

@@ -7,9 +7,9 @@
 //! | `load` | the clients at every node |
 //! | `history` | decides whether a read is stale, or misses a key that must exist |
 
-mod fault;
+pub(crate) mod fault;
 mod history;
-mod load;
+pub(crate) mod load;
 mod testbed;
 
 use clap::ValueEnum;

@@ -53,7 +53,7 @@ impl Checkers {
     }
 
     /// A new cluster uses the same eras and terms again.
-    pub(crate) fn forget_leaders(&mut self) {
+    pub fn forget_leaders(&mut self) {
         self.leaders.clear();
     }
 
@@ -263,8 +263,14 @@ impl World {
 
     /// Why the cluster is not settled, if it is not.
     pub fn unsettled_reason(&self) -> Option<String> {
+        self.unsettled_reason_among(&self.running())
+    }
+
+    /// Why the processes of these hosts are not a settled cluster, if they are not.
+    pub(crate) fn unsettled_reason_among(&self, hosts: &[usize]) -> Option<String> {
+        let hosts = || hosts.iter().map(|host| &self.hosts[*host]);
         let mut nodes: Vec<Option<NodeId>> = Vec::new();
-        for host in &self.hosts {
+        for host in hosts() {
             let Some(instance) = &host.instance else { continue };
             nodes.push(Some(instance.node.me()));
             if let Some(why) = instance.unsettled_reason() {
@@ -272,7 +278,7 @@ impl World {
             }
         }
         // Checked last, because it scans every slot.
-        for host in &self.hosts {
+        for host in hosts() {
             let misplaced = host
                 .instance
                 .as_ref()
@@ -281,7 +287,7 @@ impl World {
                 return Some(format!("host {}: {why}", host.index));
             }
         }
-        let first = self.hosts.iter().find_map(|host| host.instance.as_ref())?;
+        let first = hosts().find_map(|host| host.instance.as_ref())?;
         let candidates = first.node.target().placement.candidates().len();
         (candidates != nodes.len())
             .then(|| format!("{candidates} nodes are placed on, {} run", nodes.len()))

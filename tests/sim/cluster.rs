@@ -93,8 +93,6 @@ pub struct Host {
     pub knows_long_leases: bool,
     /// The locator that its next process asks for. Without a request, it has the plain one.
     pub locator_request: Option<LocatorRequest>,
-    /// Whether its next process shares its users with the cluster.
-    pub replicates_users: bool,
     /// The setting of its next process. It is `Spread` at first, so that a test knows who leads.
     pub leader_placement: LeaderPlacement,
     /// The value of `--local-reads`.
@@ -138,7 +136,6 @@ impl Host {
             knows_durable_voters: true,
             knows_long_leases: true,
             locator_request: None,
-            replicates_users: false,
             leader_placement: LeaderPlacement::Spread,
             has_local_reads: false,
             event_classes: "",
@@ -345,7 +342,7 @@ impl Instance {
         let shared: Arc<[SharedCounters]> =
             (0..shards).map(|_| SharedCounters::default()).collect();
         let now = Now { moment, wall };
-        if let Some(drive) = host.drive.as_ref().filter(|_| host.replicates_users) {
+        if let Some(drive) = &host.drive {
             drive.user_files.restore(shared[0].users());
         }
         let shards = host.build_shards(id, &shared, now);

@@ -188,7 +188,6 @@ impl Host {
     /// Does the work of the thread that stores the users.
     pub(crate) fn store_users(&mut self) {
         if let (Some(instance), Some(drive)) = (&self.instance, &mut self.drive)
-            && self.replicates_users
             && drive.is_writable()
         {
             drive.user_files.store(instance.shared[0].users());

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod administration;
+pub mod autoscaler;
 pub mod cache;
 pub mod capacity;
 pub mod checkers;

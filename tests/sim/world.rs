@@ -88,7 +88,7 @@ impl World {
     pub fn cache(seed: u64, shards: &[u16], has_members_directories: bool) -> Self {
         let mut world = Self::new(seed, shards);
         for host in 0..shards.len() {
-            (world.hosts[host].is_cache, world.hosts[host].replicates_users) = (true, true);
+            world.hosts[host].is_cache = true;
             if has_members_directories {
                 world.give_drive(host, Persistence::Members, SyncPolicy::default());
             }
@@ -152,9 +152,7 @@ impl World {
             drive.disk.kill();
             instance.open(drive, self.time.now);
         }
-        if self.hosts[host].replicates_users {
-            instance.node.set_users(instance.shared[0].users().clone());
-        }
+        instance.node.set_users(instance.shared[0].users().clone());
         self.hosts[host].instance = Some(instance);
     }
 

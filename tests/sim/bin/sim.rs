@@ -22,7 +22,7 @@ use piccolo_sim::paths::PathCounts;
 use piccolo_sim::seeds::{cores, run_seeds};
 use piccolo_sim::table::{Row, row};
 use piccolo_sim::transactions::{self, Kind};
-use piccolo_sim::{administration, cache, capacity, slots};
+use piccolo_sim::{administration, autoscaler, cache, capacity, slots};
 
 /// The allocator of the real node. A simulated cluster allocates constantly.
 #[global_allocator]
@@ -65,6 +65,9 @@ enum Command {
     /// An administrator deletes, restricts, kills or pauses busy clients during faults: after the
     /// reply, none of their commands may read or write.
     Administration(Slots),
+    /// An autoscaler replaces the machines of stores and caches, and old ones return, during
+    /// faults. Nobody removes a member. With `--seeds 1` a violation also prints the log.
+    Autoscaler(Slots),
 }
 
 #[derive(clap::Args)]
@@ -306,6 +309,7 @@ fn main() -> ExitCode {
         Command::Administration(options) => {
             run_checked("administration", &options, Path::ADMINISTRATION, administration::run_seed)
         }
+        Command::Autoscaler(options) => run_autoscaler(&options),
         Command::Capacity(options) => {
             run_checked("capacity", &options, Path::CAPACITY, capacity::run_seed)
         }
@@ -401,6 +405,19 @@ fn run_transactions(Transactions { seeds, database, kinds }: Transactions) -> (V
     run_checked(&scenario, &seeds, required, |seed, forces_local_reads| {
         transactions::run_seed(seed, &options, forces_local_reads)
     })
+}
+
+/// A run that includes the first seeds also fails unless each required event has happened.
+fn run_autoscaler(options: &Slots) -> (Vec<Row>, usize) {
+    let (rows, failures) =
+        run_checked("autoscaler", options, Path::RETIREMENT, |seed, _| autoscaler::run_seed(seed));
+    let is_complete = options.from == 0 && options.seeds >= autoscaler::EVENT_SEEDS_MIN;
+    let mut missed = autoscaler::REQUIRED_EVENTS.to_vec();
+    missed.retain(|event| is_complete && rows.iter().all(|row| row.label != *event));
+    for event in &missed {
+        eprintln!("no seed has had {event}: extend the scenario");
+    }
+    (rows, failures + missed.len())
 }
 
 /// Prints the violations of each seed, and continues with the next.

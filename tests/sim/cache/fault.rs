@@ -89,17 +89,17 @@ impl Condition {
 
 /// A condition that is in force.
 #[derive(Debug)]
-pub(super) struct Fault {
-    pub(super) condition: Condition,
-    pub(super) hosts: Vec<usize>,
+pub(crate) struct Fault {
+    pub(crate) condition: Condition,
+    pub(crate) hosts: Vec<usize>,
     /// The other ends of the affected links.
-    pub(super) peers: Vec<usize>,
+    pub(crate) peers: Vec<usize>,
     /// Whether cut connections time out. Otherwise their data arrives after the healing.
-    pub(super) times_out: bool,
+    pub(crate) times_out: bool,
 }
 
 impl Fault {
-    pub(super) fn apply_to(&self, network: &mut Network) {
+    pub(crate) fn apply_to(&self, network: &mut Network) {
         let cut = |network: &mut Network, links: &[(usize, usize)]| {
             if self.times_out {
                 for &(from, to) in links {

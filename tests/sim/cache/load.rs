@@ -15,7 +15,7 @@ use crate::reply::Value;
 use crate::world::World;
 
 /// Most of the keys are written rarely, so that an old value has time to return.
-pub(super) const KEYS: Range<usize> = 0..96;
+pub(crate) const KEYS: Range<usize> = 0..96;
 /// Transactions write keys 0 and 1 together, 2 and 3, and so on.
 pub(super) const PAIRED_KEYS: usize = 12;
 const BUSY_KEYS: usize = 24;
@@ -53,8 +53,8 @@ struct Request {
 }
 
 #[derive(Debug)]
-pub(super) struct Load {
-    pub(super) findings: Findings,
+pub(crate) struct Load {
+    pub(crate) findings: Findings,
     /// The longest that a GET, EXISTS or MGET of keys without transactions has taken.
     pub(super) longest_read: Duration,
     /// The latest error reply.
@@ -66,7 +66,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             findings: Findings::default(),
             longest_read: Duration::ZERO,
@@ -84,7 +84,7 @@ impl Load {
 
     /// Allows misses of a key until its next write. A transaction whose outcome is lost with one
     /// slot also loses its key in the other.
-    pub(super) fn allow_loss(&mut self, key: usize, now: Moment) {
+    pub(crate) fn allow_loss(&mut self, key: usize, now: Moment) {
         self.histories[key].at_risk_until = now;
         if key < PAIRED_KEYS {
             self.histories[key ^ 1].at_risk_until = now;
@@ -92,6 +92,10 @@ impl Load {
     }
 
     pub(super) fn send_random(&mut self, world: &mut World) {
+        self.send_random_among(world, &(0..world.hosts.len()).collect::<Vec<_>>());
+    }
+
+    pub(crate) fn send_random_among(&mut self, world: &mut World, hosts: &[usize]) {
         let [paired, busy, any] =
             [PAIRED_KEYS, BUSY_KEYS, KEYS.end].map(|it| world.time.random_below(it));
         let (key, pair) = (world.pick(&[busy, any]), vec![paired, paired ^ 1]);
@@ -107,7 +111,7 @@ impl Load {
             27..35 => (Operation::Mget, KEYS.skip(any).take(4).collect()),
             _ => (Operation::Get, vec![key]),
         };
-        let host = world.time.random_below(world.hosts.len());
+        let host = world.pick(hosts);
         let at_host = self.requests.iter().filter(|it| world.clients[it.client].host == host);
         if at_host.count() < CONNECTIONS_PER_HOST_MAX {
             self.send(world, host, operation, &keys);
@@ -169,7 +173,7 @@ impl Load {
     }
 
     /// Checks the requests that have ended.
-    pub(super) fn poll(&mut self, world: &mut World) {
+    pub(crate) fn poll(&mut self, world: &mut World) {
         while let Some(at) =
             self.requests.iter().position(|it| world.clients[it.client].in_flight() == 0)
         {

@@ -75,7 +75,7 @@ impl Testbed {
         for host in &mut world.hosts {
             host.zone.extend(setup.has_zones.then_some(["a", "b", "c"][host.index % 3]));
             host.memory.1 = if setup.evicts { Policy::VolatileLru } else { Policy::Refuse };
-            (host.down_grace, host.replicates_users) = (setup.down_grace, true);
+            host.down_grace = setup.down_grace;
         }
         if setup.home.is_some() {
             world.allow_gathering();

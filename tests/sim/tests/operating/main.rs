@@ -20,6 +20,7 @@ mod members;
 mod read_only;
 mod read_permits;
 mod relays;
+mod retirement;
 mod signals;
 mod slot_map;
 mod slow_nodes;

@@ -19,14 +19,14 @@ fn begin(world: &mut World, host: usize, commands: &str) -> usize {
     client
 }
 
-fn call(world: &mut World, host: usize, command: &str) -> Value {
+pub(super) fn call(world: &mut World, host: usize, command: &str) -> Value {
     let client = begin(world, host, command);
     world.finish_script(client);
     world.close_pipeline(client).pop().unwrap_or(Value::Error("closed".into()))
 }
 
 /// Repeats a command until its reply `is_wanted`.
-fn call_until(
+pub(super) fn call_until(
     world: &mut World,
     host: usize,
     command: &str,
@@ -125,8 +125,6 @@ fn no_write_follows_a_positive_reply_under_random_faults() {
         for host in (0..4).filter(|_| seed % 4 < 2) {
             world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);
         }
-        // The stored settings are replicated along with the users.
-        world.hosts.iter_mut().for_each(|host| host.replicates_users = true);
         world.checkers.allow_slow_replies = true;
         start_all(world, 3);
         world.settle(60 * SECOND);
@@ -191,16 +189,18 @@ enum Ending {
     Removed,
     /// The workers have had their jobs for a while when their node is cut off.
     Idle,
+    /// Another node takes its place, before the partition heals.
+    Retired,
 }
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn the_query_waits_for_a_node_that_was_cut_off_during_pops() {
     const JOBS_PER_LIST: usize = 3;
-    for_seeds("the_query_waits_for_a_node_that_was_cut_off_during_pops", 0..6, |seed| {
-        let ending = [Ending::Healed, Ending::Removed, Ending::Idle][seed as usize % 3];
-        let world = &mut World::with_replicas(seed, &[1, 2, 1], 3);
-        world.hosts.iter_mut().for_each(|host| host.replicates_users = true);
+    for_seeds("the_query_waits_for_a_node_that_was_cut_off_during_pops", 0..8, |seed| {
+        let endings = [Ending::Healed, Ending::Removed, Ending::Idle, Ending::Retired];
+        let ending = endings[seed as usize % 4];
+        let world = &mut World::with_replicas(seed, &[1, 2, 1, 1], 3);
         world.checkers.allow_slow_replies = true;
         start_all(world, 3);
         world.settle(60 * SECOND);
@@ -215,13 +215,18 @@ fn the_query_waits_for_a_node_that_was_cut_off_during_pops() {
         cut_off(world, 2);
         set(world, 0, "yes");
         assert_eq!(is_waiting_for(world, 0, 2), ending != Ending::Idle);
+        if ending == Ending::Retired {
+            world.start(3, &StartMode::Join(vec![0]));
+            world.run_until("retired", 120 * SECOND, |it| it.has_logged(1, "node-2 is retired"));
+            assert!(is_waiting_for(world, 0, 2));
+        }
         world.run(15 * SECOND);
         let is_positive = matches!(call(world, 1, QUERY), Value::Integer(1..));
         assert_eq!(is_positive, ending == Ending::Idle);
         let replies = workers.into_iter().flat_map(|it| world.close_pipeline(it));
         let delivered_count = replies.filter(|it| matches!(it, Value::Array(Some(_)))).count();
         match ending {
-            Ending::Healed => repair(world, 2),
+            Ending::Healed | Ending::Retired => repair(world, 2),
             Ending::Removed => {
                 world.kill(2);
                 world.remove(0, 2).expect("the member is dead");
