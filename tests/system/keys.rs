@@ -11,7 +11,7 @@ use crate::harness::wait::sleep_for;
 use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, Reply, until};
 
 pub(crate) const OLD_KEY: &str = "000102030405060708090a0b0c0d0e0f";
-const NEW_KEY: &str = "f0e0d0c0b0a090807060504030201000";
+pub(crate) const NEW_KEY: &str = "f0e0d0c0b0a090807060504030201000";
 
 /// Long enough for nodes to declare a peer dead whose messages they can no longer authenticate.
 const FAILURE_DETECTION_TIME: Duration = Duration::from_secs(6);
