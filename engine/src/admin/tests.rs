@@ -193,7 +193,7 @@ fn the_page_of_the_guide_names_every_path() {
     }
     let source = include_str!("routes.rs");
     let is_route = |line: &&str| line.trim_start().starts_with("\"/") || line.contains("_PATH =>");
-    let shown = source.lines().filter(is_route);
+    let shown = source.lines().filter(is_route).flat_map(|line| line.split(" | "));
     assert_eq!(asked, shown.count() + 1, "and the one that removes a member");
 }
 

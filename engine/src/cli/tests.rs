@@ -357,10 +357,10 @@ fn the_help_of_remove_says_what_is_lost() {
 }
 
 #[test]
-fn the_help_of_leave_offers_only_one_admin_address() {
+fn the_help_of_leave_says_that_the_node_in_admin_may_leave() {
     let mut cli = Cli::command();
-    for (command, offers_list) in [("leave", false), ("remove", true)] {
+    for (command, may_leave) in [("leave", true), ("remove", false)] {
         let help = cli.find_subcommand_mut(command).unwrap().render_long_help().to_string();
-        assert_eq!(help.contains("comma-separated"), offers_list, "{help}");
+        assert_eq!(help.contains("of the node that should leave"), may_leave, "{help}");
     }
 }
