@@ -330,8 +330,8 @@ fn a_printed_configuration_gives_the_same_one() {
 fn a_printed_configuration_has_every_key_but_no_password() {
     let printed = config("--create --requirepass hush --data-dir d --host 10.0.0.1").to_toml();
     assert!(!printed.contains("hush") && printed.contains("# requirepass is set"), "{printed}");
-    let local =
-        "--standalone --cache --listen none --unixsocket s --unixsocketperm 7 --protected-mode no";
+    let local = "--standalone --cache --listen none --unixsocket s --unixsocketperm 7 \
+                 --protected-mode no --cluster-name n";
     let both = printed
         + &GivenSettings::from_matches(&matches(local)).to_toml(|name| local.contains(name))
         + &AddedSettings::default().to_toml()
