@@ -41,6 +41,16 @@ struct Datagram {
   }
   locator @24 :Data;       # with `welcome`: the cluster's key groups and single-slot databases, as
                            # two lists with a space between them; absent for "none none"
+  clusterName @29 :Text;   # the `--cluster-name` of the sender or of `namedBy`; absent if none
+  namedBy @30 :Id;         # the live member that has that name; absent if it is the sender
+  passwords @31 :PasswordProofs; # with `join`, and with `ping` and `ack` between members
+}
+
+# Lets the receiver test whether it has one of the sender's passwords.
+struct PasswordProofs {
+  salt @0 :UInt64;         # differs in each datagram of the sender
+  tags @1 :List(UInt64);   # for each password: HMAC-SHA-256 of a label, the sender's id and the
+                           # salt, truncated. The key is the password's SHA-256
 }
 
 # An encrypted datagram for a receiver that may lack feature bit 19. Such a receiver reads it as a
@@ -240,7 +250,12 @@ struct Refuse {
     full @3 :UInt32;       # the cluster has reached this member limit
     unlisted @4 :Void;     # the newcomer has stored entries, but the cluster resumed without it
     locator @5 :Data;      # the cluster's locator, which does not satisfy the newcomer's request
+    # The next two answer only a datagram with `clusterName` or `passwords`, which a version that
+    # cannot read them does not send.
+    clusterName @6 :Text;  # the sender's cluster name, which differs from the receiver's
+    password @7 :Void;     # the newcomer shares no password with the sender
   }
+  serving @8 :Bool;        # with the last two: the sender is a member that has become ready
 }
 
 struct Ranges {

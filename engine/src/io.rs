@@ -264,6 +264,7 @@ impl Startup {
         let mut node = new_node(config, &exposure, me, keys, wal.as_ref(), clock.now())?;
         node.request_locator(&config.given.locator_request(), locator.as_ref(), &shard_counters);
         node.set_users(shard_counters[0].users().clone());
+        node.compare_credentials(shard_counters[0].users().clone());
         if config.is_standalone() {
             node.set_standalone();
         }

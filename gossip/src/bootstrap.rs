@@ -105,6 +105,11 @@ impl Bootstrap {
         self.nodes.values().map(|node| node.member.clone())
     }
 
+    /// The bootstrap node with this id.
+    pub(crate) fn member(&self, id: NodeId) -> Option<&Member> {
+        self.nodes.values().map(|node| &node.member).find(|member| member.id == id)
+    }
+
     /// The nodes that want to join `cluster`, or have not chosen a cluster, and can use `locator`.
     pub(crate) fn nodes_willing_to_join(
         &self,

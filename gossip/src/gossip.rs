@@ -6,6 +6,7 @@
 mod admission;
 mod anti_entropy;
 mod cluster_conflict;
+mod cluster_name;
 mod create;
 mod dispatch;
 mod dissemination;
@@ -17,6 +18,8 @@ mod leave;
 mod leave_relay;
 mod locator;
 mod merge;
+mod mismatch;
+mod passwords;
 mod rejoin;
 mod report_relay;
 mod takeover;
@@ -43,12 +46,14 @@ use crate::cluster_conflicts::ClusterConflicts;
 use crate::config::{Config, ConfigError};
 use crate::failure_detector::FailureDetector;
 use crate::member::{Member, State, check_name, check_zone, is_unicast_destination};
+use crate::mismatch::{ClusterNames, Passwords, Refused};
 use crate::name_checks::NameChecks;
 use crate::older_nodes::OlderNodes;
 use crate::pending_join::PendingJoin;
 use crate::protocol::auth::{Authenticator, Keys};
 use crate::protocol::cipher::Salt;
 use crate::protocol::clock::ClockReading;
+use crate::protocol::credentials::Credentials;
 use crate::protocol::leave::LeaveMessage;
 use crate::protocol::message::{Body, Message};
 use crate::protocol::node_report::NodeReport;
@@ -144,6 +149,10 @@ pub struct Gossip {
     locator: Locator,
     locator_request: LocatorRequest,
     locator_conflict: Option<LocatorConflict>,
+    cluster_names: ClusterNames,
+    /// `None` unless the caller has set them: this node then compares none, as older releases do.
+    passwords: Option<Passwords>,
+    refused: Option<Refused>,
     phase: LifecyclePhase,
     seeds: Vec<SocketAddr>,
     /// Whether the caller has seed names to resolve.
@@ -243,6 +252,9 @@ impl Gossip {
             locator: Locator::default(),
             locator_request: LocatorRequest::exactly(Locator::plain()),
             locator_conflict: None,
+            cluster_names: ClusterNames::default(),
+            passwords: None,
+            refused: None,
             phase,
             seeds: Vec::new(),
             has_seed_names: matches!(start, Start::Join { .. }),
@@ -322,7 +334,7 @@ impl Gossip {
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         let result = self.verify_and_decode(now, from, datagram).and_then(|(message, number)| {
             self.check_replay(now, from, &message, number)?;
-            self.dispatch(now, from, message)
+            self.dispatch_unless_mismatched(now, from, message)
         });
         result.inspect_err(|reject| self.stats.count_reject(reject))
     }
@@ -569,7 +581,13 @@ impl Gossip {
             return 0;
         }
         let (from, from_name) = (self.id, self.name.clone());
-        let message = Message { cluster, from, from_name, to: to_id, updates, body };
+        let credentials = if matches!(body, Body::ShortHeartbeat { .. }) {
+            Credentials::default()
+        } else {
+            let (name, proofs) = (self.cluster_name_to_send(), self.proofs_to_send(to_id, &body));
+            Credentials { name, proofs }
+        };
+        let message = Message { cluster, from, from_name, to: to_id, updates, body, credentials };
         let protection = self.protection_for(to, to_id);
         let overhead = self.authenticator.overhead_bytes(protection);
         let (payload, count) = encode_fitting(&message, self.config.datagram_bytes_max - overhead);

@@ -20,6 +20,7 @@ mod deprecated;
 mod failure_detector;
 mod gossip;
 mod member;
+mod mismatch;
 mod name_checks;
 mod older_nodes;
 mod pending_join;
@@ -37,6 +38,8 @@ pub use action::{Action, Event, Fatal};
 pub use config::{Config, ConfigError};
 pub use gossip::{Gossip, Me, RemoveError, Start};
 pub use member::{Member, State, TextFault, check_name, check_zone};
+#[doc(hidden)]
+pub use mismatch::{Mismatch, PasswordMatch, Refused};
 pub use protocol::auth::{AUTH_BYTES, AuthFault, KeyFault, Keys};
 pub use protocol::clock::ClockReading;
 pub use protocol::home::HomeReport;

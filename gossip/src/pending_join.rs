@@ -14,6 +14,7 @@ use piccolo_schema::time::Moment;
 use crate::action::Fatal;
 use crate::config::Config;
 use crate::member::Member;
+use crate::mismatch::JoinRefusals;
 use crate::roster::Roster;
 
 /// `create_wait` divided by this is the time in which other seeds may advertise another cluster.
@@ -28,6 +29,7 @@ pub(crate) struct PendingJoin {
     out_of_order_welcome: (NodeId, Vec<Member>),
     /// The previous instance's cluster, if this node restarted with a roster.
     pub(crate) rejoin: Option<Rejoin>,
+    pub(crate) refusals: JoinRefusals,
 }
 
 /// State of a restarted node that is rejoining the cluster of its roster.

@@ -3,6 +3,7 @@
 pub(crate) mod auth;
 pub(crate) mod cipher;
 pub(crate) mod clock;
+pub(crate) mod credentials;
 pub(crate) mod envelope;
 pub(crate) mod home;
 pub(crate) mod hot_slots;

@@ -90,7 +90,7 @@ impl Stats {
     pub(crate) fn count_reject(&mut self, reject: &Reject) {
         *match reject {
             Reject::TooLong { .. } | Reject::Malformed(_) => &mut self.rejects_malformed,
-            Reject::ForeignCluster { .. } => &mut self.rejects_foreign,
+            Reject::ForeignCluster { .. } | Reject::Mismatch(_) => &mut self.rejects_foreign,
             Reject::NotForUs { .. } | Reject::Nameless => &mut self.rejects_not_for_us,
             Reject::Unsolicited { .. } => &mut self.rejects_unsolicited,
             Reject::Full { .. } => &mut self.rejects_full,

@@ -5,6 +5,7 @@
 
 mod cache;
 mod clock;
+mod credentials;
 mod departure;
 mod diagnostics;
 mod differences;
@@ -185,6 +186,8 @@ pub struct Node {
     users: Option<NodeUsers>,
     /// `None` in the same case.
     settings: Option<NodeSettings>,
+    /// `None` if the node compares no cluster name and no passwords.
+    credentials: Option<credentials::Credentials>,
     /// Where the shards find the cluster's locator.
     shared_locator: Arc<OnceLock<Locator>>,
 }
@@ -247,6 +250,7 @@ impl Node {
             leaderless_since: None,
             users: None,
             settings: None,
+            credentials: None,
             shared_locator: Arc::default(),
         }
     }

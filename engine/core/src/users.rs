@@ -60,6 +60,8 @@ pub struct SharedUsers {
     confirmed_until: AtomicU64,
     /// The node's `requirepass`.
     node_passwords: Mutex<Passwords>,
+    /// The first `node_passwords`, with which further nodes are probably started too.
+    startup_passwords: OnceLock<Passwords>,
     /// The default user's passwords in the last replaced table without `nopass`. An idle shard may
     /// never have seen that table.
     former_passwords: Mutex<Passwords>,
@@ -69,6 +71,15 @@ pub struct SharedUsers {
     password_pair: OnceLock<[Sha256; 2]>,
     replica: Mutex<Replica<Users>>,
     files: OnceLock<UserFiles>,
+}
+
+/// The SHA-256 of the default user's passwords on one node.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ComparedPasswords {
+    /// Those that it accepts now.
+    pub(crate) current: Vec<[u8; 32]>,
+    /// The same, and those of its flags and of CONFIG SET, even if a rule has replaced them.
+    pub(crate) for_joins: Vec<[u8; 32]>,
 }
 
 impl Default for SharedUsers {
@@ -85,6 +96,7 @@ impl Default for SharedUsers {
             generation: 0.into(),
             confirmed_until: Moment::NEVER.0.into(),
             node_passwords: Mutex::default(),
+            startup_passwords: OnceLock::new(),
             former_passwords: Passwords::Any.into(),
             is_protected: false.into(),
             password_pair: OnceLock::new(),
@@ -169,7 +181,22 @@ impl SharedUsers {
     }
 
     pub(crate) fn set_node_passwords(&self, passwords: &Passwords) {
+        self.startup_passwords.get_or_init(|| passwords.clone());
         lock(&self.node_passwords).clone_from(passwords);
+    }
+
+    /// The passwords that this node compares with those of other nodes.
+    pub(crate) fn compared_passwords(&self) -> ComparedPasswords {
+        let (table, of_node) = (self.current(), lock(&self.node_passwords).clone());
+        let accepted = table.user(DEFAULT_USER).map_or(&of_node, |user| user.passwords(&of_node));
+        let all = self.startup_passwords.get().into_iter().chain([&of_node, accepted]);
+        let mut for_joins = Vec::new();
+        for digest in all.flat_map(Passwords::digests) {
+            if !for_joins.contains(&digest) {
+                for_joins.push(digest);
+            }
+        }
+        ComparedPasswords { current: accepted.digests().collect(), for_joins }
     }
 
     /// Whether the cluster had replaced `password` before the default user got `nopass`.

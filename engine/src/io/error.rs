@@ -25,6 +25,8 @@ pub(crate) enum NodeError {
     #[error(transparent)]
     Locator(#[from] LocatorConflict),
     #[error(transparent)]
+    Refused(#[from] piccolo_gossip::Refused),
+    #[error(transparent)]
     RedisDirectory(#[from] RedisDirectoryError),
     #[error("--aclfile {path}: {1}", path = .0.display())]
     AclFile(PathBuf, io::Error),

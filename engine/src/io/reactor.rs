@@ -227,6 +227,9 @@ impl Reactor {
             if let Some(conflict) = self.node.locator_conflict() {
                 return Err(conflict.clone().into());
             }
+            if let Some(refused) = self.node.refused() {
+                return Err(refused.clone().into());
+            }
             if !was_ready && !was_stopping && self.is_ready(now) {
                 was_ready = true;
                 report(Progress::Ready);

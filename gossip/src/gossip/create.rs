@@ -86,9 +86,12 @@ impl Gossip {
     }
 
     /// Whether there is a cluster to join. One that has refused this node its name has data on
-    /// disk, so it counts even while it is silent.
+    /// disk, so it counts even while it is silent. One that refuses its cluster name or passwords
+    /// counts too, since a mistyped setting must not create a second cluster.
     fn knows_cluster(&self, now: Moment) -> bool {
-        self.has_chosen_cluster(now) || !self.takeovers.received.is_empty()
+        self.has_chosen_cluster(now)
+            || !self.takeovers.received.is_empty()
+            || self.pending_join.refusals.has_recent(now)
     }
 
     /// Sends joins to the nodes that another node has found and this node has not.

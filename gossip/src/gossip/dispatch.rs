@@ -363,6 +363,7 @@ mod tests {
     use crate::gossip::tests::{bootstrap_node, single_node_cluster};
     use crate::member::Member;
     use crate::member::tests::member;
+    use crate::protocol::credentials::Credentials;
     use crate::protocol::message::{Join, Refusal};
     use crate::protocol::wire::encode_fitting;
 
@@ -378,6 +379,7 @@ mod tests {
                 to: NodeId(0),
                 updates: vec![member("x", 9)],
                 body,
+                credentials: Credentials::default(),
             };
             let address = ([10, 0, 0, 9], 7380).into();
             assert_eq!(gossip.dispatch(Moment(1), address, message), Err(Reject::NoCluster));
@@ -398,6 +400,7 @@ mod tests {
             to: gossip.id,
             updates: vec![Member { id: NodeId(10), generation: 2, ..listed.clone() }],
             body: Body::Ping(1),
+            credentials: Credentials::default(),
         };
         assert_eq!(gossip.dispatch(now, listed.peer, message), Ok(()));
         assert_eq!(gossip.table.get("x").map(|x| x.state), Some(State::Dead));
@@ -417,6 +420,7 @@ mod tests {
             to: gossip.id,
             updates: Vec::new(),
             body: Body::Refuse(Refusal::NameTaken(seed)),
+            credentials: Credentials::default(),
         };
         let (datagram, _) = encode_fitting(&message, 1400);
         let mapped = "[::ffff:10.0.0.9]:7380".parse().unwrap();

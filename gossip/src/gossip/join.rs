@@ -248,6 +248,8 @@ impl Gossip {
             Refusal::Full(members_max) => {
                 self.emit(Event::Full { by: from, members_max });
             }
+            // These are handled before the dispatch.
+            Refusal::ClusterName { .. } | Refusal::Password { .. } => {}
         }
     }
 }

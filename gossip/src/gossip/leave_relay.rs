@@ -53,6 +53,7 @@ mod tests {
     use crate::gossip::tests::single_node_cluster;
     use crate::member::Member;
     use crate::member::tests::member;
+    use crate::protocol::credentials::Credentials;
     use crate::protocol::leave::LeaveAnswer;
 
     fn answer() -> LeaveMessage {
@@ -71,6 +72,7 @@ mod tests {
             to: gossip.id,
             updates: Vec::new(),
             body: Body::Leave(answer()),
+            credentials: Credentials::default(),
         };
         for (message, is_heard) in [
             (Message { cluster: ClusterId(7), ..valid.clone() }, false),

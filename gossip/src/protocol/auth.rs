@@ -207,6 +207,10 @@ impl Authenticator {
         self.keys = keys;
     }
 
+    pub(crate) const fn has_keys(&self) -> bool {
+        self.keys.is_some()
+    }
+
     pub(crate) const fn can_encrypt(&self) -> bool {
         !self.ciphers.is_empty()
     }

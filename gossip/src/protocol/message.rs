@@ -7,6 +7,7 @@ use piccolo_schema::locator::{Locator, LocatorRequest};
 use piccolo_schema::time::Moment;
 
 use super::clock::ClockReading;
+use super::credentials::Credentials;
 use super::leave::LeaveMessage;
 use super::node_report::NodeReport;
 use super::report::Report;
@@ -29,6 +30,7 @@ pub(crate) struct Message {
     pub(crate) updates: Vec<Member>,
     /// The type of the message, with its fields.
     pub(crate) body: Body,
+    pub(crate) credentials: Credentials,
 }
 
 impl Message {
@@ -149,6 +151,10 @@ pub(crate) enum Refusal {
     NotInRoster,
     /// The cluster has this locator, and the newcomer has requested another.
     Locator(Locator),
+    /// The sender has this cluster name, and the receiver another. It answers any message.
+    ClusterName { name: String, is_serving: bool },
+    /// The newcomer shares no password with the sender.
+    Password { is_serving: bool },
 }
 
 /// A heartbeat between two members: a request, a reply, or both.

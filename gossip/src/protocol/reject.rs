@@ -7,6 +7,7 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use super::auth::AuthFault;
 use super::versions::describe_reject;
 use crate::member::TextFault;
+use crate::mismatch::Mismatch;
 
 /// Why a datagram was dropped. The fault is always the sender's or the network's, so the caller
 /// continues. [`Stats`](crate::Stats) counts rejects. The member table is unchanged.
@@ -72,6 +73,10 @@ pub enum Reject {
     /// This node has left or stopped.
     #[error("this node has left")]
     Stopped,
+    /// From a node with another cluster name, or from a newcomer with other passwords.
+    #[doc(hidden)]
+    #[error("it {0}")]
+    Mismatch(Mismatch),
 }
 
 /// What is wrong with a message.

@@ -13,6 +13,7 @@ use piccolo_schema::peer_capnp::id;
 use piccolo_schema::time::Moment;
 
 use super::clock::ClockReading;
+use super::credentials::Credentials;
 use super::leave::{LeaveAnswer, LeaveMessage, LeaveRequest};
 use super::message::{
     Ballot, Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Join, Message, Refusal,
@@ -80,6 +81,7 @@ fn write_message(mut datagram: wire::datagram::Builder<'_>, message: &Message, c
     datagram.set_from_name(message.from_name.as_str());
     write_id(datagram.reborrow().init_to(), message.to.0);
     write_body(datagram.reborrow(), &message.body);
+    message.credentials.write(datagram.reborrow(), message.from);
     let mut updates = datagram.init_updates(count as u32);
     for (index, member) in message.updates.iter().take(count).enumerate() {
         write_member(updates.reborrow().get(index as u32), member);
@@ -195,6 +197,14 @@ fn write_refusal(to: wire::datagram::Builder<'_>, refusal: &Refusal) {
         }
         Refusal::Full(members) => to.set_full(members),
         Refusal::NotInRoster => to.set_unlisted(()),
+        Refusal::ClusterName { ref name, is_serving } => {
+            to.set_cluster_name(name.as_str());
+            to.set_serving(is_serving);
+        }
+        Refusal::Password { is_serving } => {
+            to.set_password(());
+            to.set_serving(is_serving);
+        }
     }
 }
 
@@ -297,6 +307,7 @@ pub(crate) fn decode(datagram: &[u8]) -> Result<Message, Malformed> {
         to: NodeId(read_id(message.get_to()?)),
         updates: read_updates(message)?,
         body: read_body(message)?,
+        credentials: Credentials::read(message, from)?,
     })
 }
 
@@ -314,7 +325,8 @@ pub(super) fn unpack(mut datagram: &[u8]) -> Result<Reader<OwnedSegments>, Malfo
 /// A message without ids or name, which `Gossip::resolve_short_heartbeat` fills in.
 const fn message_without_ids(body: Body) -> Message {
     let (cluster, from, to) = (ClusterId::NONE, NodeId::NONE, NodeId::NONE);
-    Message { cluster, from, from_name: String::new(), to, updates: Vec::new(), body }
+    let credentials = Credentials { name: None, proofs: None };
+    Message { cluster, from, from_name: String::new(), to, updates: Vec::new(), body, credentials }
 }
 
 /// Reads the short form. Times are in milliseconds; zero means that the request or reply is absent.
@@ -357,17 +369,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
         }
         Which::Join(join) => Body::Join(read_join(join?)?),
         Which::Welcome(()) => Body::Welcome(read_locator(message.get_locator()?)?),
-        Which::Refuse(refuse) => Body::Refuse(match refuse?.which()? {
-            wire::refuse::NameTaken(by) => Refusal::NameTaken(read_unicast_address(by?)?),
-            wire::refuse::Stale(generation) => Refusal::StaleGeneration(generation),
-            wire::refuse::Version(versions) => {
-                let versions = versions?;
-                Refusal::Version((versions.get_oldest(), versions.get_newest()))
-            }
-            wire::refuse::Full(members) => Refusal::Full(members),
-            wire::refuse::Unlisted(()) => Refusal::NotInRoster,
-            wire::refuse::Locator(text) => Refusal::Locator(read_locator(text?)?),
-        }),
+        Which::Refuse(refuse) => Body::Refuse(read_refusal(refuse?)?),
         Which::NameReserved(()) => Body::RefuseName(NameFault::Reserved),
         Which::RolledBack(()) => Body::RefuseName(NameFault::RolledBack),
         Which::ConfirmRollback(()) => Body::ConfirmRollback,
@@ -404,6 +406,25 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
         Which::LeaveRequest(it) => Body::Leave(LeaveMessage::Request(LeaveRequest::read(it?)?)),
         Which::LeaveAnswer(it) => Body::Leave(LeaveMessage::Answer(LeaveAnswer::read(it?)?)),
         Which::Beat(beat) => read_short_heartbeat(beat?)?,
+    })
+}
+
+fn read_refusal(refuse: wire::refuse::Reader<'_>) -> Result<Refusal, Malformed> {
+    let is_serving = refuse.get_serving();
+    Ok(match refuse.which()? {
+        wire::refuse::NameTaken(by) => Refusal::NameTaken(read_unicast_address(by?)?),
+        wire::refuse::Stale(generation) => Refusal::StaleGeneration(generation),
+        wire::refuse::Version(versions) => {
+            let versions = versions?;
+            Refusal::Version((versions.get_oldest(), versions.get_newest()))
+        }
+        wire::refuse::Full(members) => Refusal::Full(members),
+        wire::refuse::Unlisted(()) => Refusal::NotInRoster,
+        wire::refuse::Locator(text) => Refusal::Locator(read_locator(text?)?),
+        wire::refuse::ClusterName(name) => {
+            Refusal::ClusterName { name: read_name(name?)?, is_serving }
+        }
+        wire::refuse::Password(()) => Refusal::Password { is_serving },
     })
 }
 
@@ -523,7 +544,7 @@ fn read_state(state: wire::State) -> State {
     }
 }
 
-fn read_name(name: capnp::text::Reader<'_>) -> Result<String, Malformed> {
+pub(super) fn read_name(name: capnp::text::Reader<'_>) -> Result<String, Malformed> {
     let name = name.to_str().map_err(|_| TextFault::NotPrintable);
     name.and_then(|name| check_name(name).map(|()| name.to_owned()))
         .map_err(|fault| Malformed::Text { what: "name", fault })

@@ -52,6 +52,11 @@ def operating(test_filter: str) -> Check:
     return Check(Program("operating", f"{SIMULATOR_BUILD} --test operating"), test_filter)
 
 
+def membership(test_filter: str) -> Check:
+    """The simulations of gossip whose names contain `test_filter`."""
+    return Check(Program("membership", f"{SIMULATOR_BUILD} --test membership"), test_filter)
+
+
 def simulator(seeds: int, scenario: str = "slots") -> Check:
     """Whole clusters under random faults. `scenario` may include flags of `sim`."""
     return Check(

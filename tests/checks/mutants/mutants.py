@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from .checks import Check, model, operating, replicated, simulator, tour, unit
+from .checks import Check, membership, model, operating, replicated, simulator, tour, unit
 
 
 @dataclass(frozen=True)
@@ -1173,8 +1173,51 @@ TOUR = [
            tour("09-rebalancing")),
 ]
 
+CLUSTER_NAME = "gossip/src/gossip/cluster_name.rs"
+MISMATCH = "gossip/src/gossip/mismatch.rs"
+PASSWORDS = "gossip/src/gossip/passwords.rs"
+
+SEPARATION = [
+    Mutant("any cluster name matches", CLUSTER_NAME,
+           "(ours != theirs.text)", "(ours != theirs.text && false)",
+           membership("a_newcomer_with_another_name")),
+    Mutant("a member without a cluster name learns none", CLUSTER_NAME,
+           "if !is_known &&", "if !is_known && false &&",
+           membership("does_not_connect_two_names")),
+    Mutant("a cluster claims through a member without a cluster name", CLUSTER_NAME,
+           " && !self.is_from_other_cluster(message)", "",
+           membership("a_cluster_with_another_name_claims")),
+    Mutant("a refusal stops a node that serves", MISMATCH,
+           " && self.me().said == State::Joining", "",
+           membership("a_serving_member_is_never_stopped")),
+    Mutant("a node that does not serve stops another", MISMATCH,
+           "own_cluster && is_serving", "own_cluster",
+           membership("only_a_serving_member_stops")),
+    Mutant("another cluster stops a node that resumes", MISMATCH,
+           "cluster == own_cluster && ", "",
+           membership("a_cluster_at_a_reused_address")),
+    Mutant("a refused node creates a cluster", "gossip/src/gossip/create.rs",
+           "refusals.has_recent(now)", "refusals.has_recent(now) && false",
+           membership("a_refused_node_creates_no_cluster")),
+    Mutant("a refused node does not wait for its other seeds", MISMATCH,
+           "* REFUSED_JOIN_RETRIES", "* (REFUSED_JOIN_RETRIES - 3)",
+           membership("although_a_seed_refuses_it")),
+    Mutant("any password matches", PASSWORDS,
+           "!is_member && passwords", "!is_member && false && passwords",
+           membership("a_newcomer_with_another_name")),
+    Mutant("a member that restarts with another password is refused", PASSWORDS,
+           "!is_member && passwords", "(is_member || true) && passwords",
+           membership("is_admitted_and_reported")),
+    Mutant("a cluster key does not replace the passwords", PASSWORDS,
+           "!self.authenticator.has_keys()", "(self.authenticator.has_keys() || true)",
+           membership("one_shared_password_or_a_cluster_key")),
+    Mutant("all proofs of a password have one salt", PASSWORDS,
+           "passwords.salt += 1;", "",
+           unit("gossip", "no_two_joins_have_the_same_proof")),
+]
+
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
     *DIFFS, *BATCHES, *PASSES, *PARALLEL_COMMIT, *READ_PERMITS, *UNKNOWN_OUTCOMES, *SPECIAL_PATHS,
-    *CACHE, *CACHE_STATE, *READ_ONLY, *STOPPED_CLIENTS, *TOUR,
+    *CACHE, *CACHE_STATE, *READ_ONLY, *STOPPED_CLIENTS, *SEPARATION, *TOUR,
 ]

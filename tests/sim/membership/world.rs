@@ -49,6 +49,10 @@ pub struct Node {
     pub features: u64,
     /// The locator that it asks for. Without a request, it acts as release 0.3.0 does.
     pub locator_request: Option<LocatorRequest>,
+    /// Its `--cluster-name`.
+    pub cluster_name: Option<&'static str>,
+    /// Stand-ins for the hashes of its passwords. With `None`, it acts as release 0.6.0 does.
+    pub passwords: Option<Vec<[u8; 32]>>,
     /// The address that it advertises: its real one, unless a test sets a wrong one.
     pub advertised: SocketAddr,
     /// The number of reachable members, if a test overrides it. Zero means fewer than half.
@@ -152,6 +156,8 @@ impl World {
             protocol: PROTOCOL,
             features: features::SUPPORTED,
             locator_request: None,
+            cluster_name: None,
+            passwords: None,
             advertised: address(index as u16 + 1),
             reachable_override: None,
             last_replies: BTreeMap::new(),
@@ -209,6 +215,12 @@ impl World {
         gossip.set_keys(node.keys.clone());
         if let Some(request) = &node.locator_request {
             gossip.request_locator(request.clone());
+        }
+        if let Some(name) = node.cluster_name {
+            gossip.set_cluster_name(name);
+        }
+        if let Some(passwords) = &node.passwords {
+            gossip.set_passwords(passwords, passwords);
         }
         if let Some(roster) = roster {
             gossip.resume(roster, true, self.now);

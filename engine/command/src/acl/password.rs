@@ -55,6 +55,12 @@ impl Passwords {
         *self == Self::Any || self.hashes().iter().any(matches)
     }
 
+    /// The SHA-256 of each password.
+    #[doc(hidden)]
+    pub fn digests(&self) -> impl Iterator<Item = [u8; 32]> {
+        self.hashes().iter().map(|hash| hash.0)
+    }
+
     pub(super) fn hashes(&self) -> &[Sha256] {
         match self {
             Self::Any => &[],

@@ -11,7 +11,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
 
-use super::{NodeAction, NodeState, Outputs, local_reads};
+use super::{NodeAction, NodeState, Outputs, credentials, local_reads};
 use crate::shard::compared;
 
 /// A difference is logged if two checks in a row find it, so not while a change spreads.
@@ -53,6 +53,12 @@ pub(super) fn member_versions(state: &NodeState) -> BTreeMap<String, String> {
 }
 
 pub(super) fn differences(state: &NodeState) -> Vec<Difference> {
+    let mut differences = reported_differences(state);
+    differences.extend(credentials::differences(&state.gossip));
+    differences
+}
+
+fn reported_differences(state: &NodeState) -> Vec<Difference> {
     let members = reporting_members(state);
     let limits = members.iter().map(|(member, report)| (report.memory_max, member.weight));
     let has_uneven_memory = is_memory_uneven(&limits.collect::<Vec<_>>());

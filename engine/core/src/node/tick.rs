@@ -209,6 +209,9 @@ impl Node {
         if now.since(self.state.last_tick) >= TICK_INTERVAL {
             self.state.last_tick = now;
             self.warn_of_name_refusals(now);
+            if let Some(credentials) = &mut self.credentials {
+                credentials.update_passwords(&mut self.state.gossip);
+            }
             self.needs_view_refresh |= self.pacing.take_due_view_refresh(&self.state, now);
         }
         self.needs_view_refresh |=

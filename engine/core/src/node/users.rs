@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use piccolo_gossip::{Member, State};
+use piccolo_gossip::{Member, Refused, State};
 use piccolo_schema::features::{HAS_USER_TABLE, USER_VOTERS, USERS};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
+use super::credentials::Credentials;
 use super::{Node, NodeState};
 use crate::register::{MemberView, Presence, Replica, Voters};
 use crate::users::SharedUsers;
@@ -28,6 +29,19 @@ impl Node {
         self.connect_settings(shared.clone());
         self.users = Some(NodeUsers { shared, voters: None });
         self.advertise_user_table(self.state.last_tick);
+    }
+
+    /// Makes the node refuse others by the cluster name and the passwords of `users`. Call it
+    /// before any input, and after the shards are built. The driver must exit on [`Self::refused`].
+    #[doc(hidden)]
+    pub fn compare_credentials(&mut self, users: Arc<SharedUsers>) {
+        self.credentials = Some(Credentials::new(users, &mut self.state.gossip));
+    }
+
+    /// Set if the node has stopped, because a member refuses its cluster name or its passwords.
+    #[doc(hidden)]
+    pub fn refused(&self) -> Option<&Refused> {
+        self.state.gossip.refused()
     }
 
     /// Whether the node cannot serve clients, because its users may be out of date.

@@ -1,5 +1,5 @@
 //! Rate-limited warnings about gossip datagrams from a node that does not match this one: it has
-//! another cluster key, or no protocol version in common.
+//! another cluster key, cluster name or password, or no protocol version in common.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -85,7 +85,9 @@ fn mismatch_warning(
             "gossip from {from} cannot be read, and this node has no cluster yet: if the other \
              nodes have a --cluster-key, give this node the same file"
         )),
-        Reject::Version { .. } => Some(format!("gossip from {from} is ignored, since {reject}")),
+        Reject::Version { .. } | Reject::Mismatch(_) => {
+            Some(format!("gossip from {from} is ignored, since {reject}"))
+        }
         _ => None,
     }
 }

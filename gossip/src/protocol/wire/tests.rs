@@ -6,11 +6,22 @@ use super::*;
 use crate::config::DATAGRAM_BYTES_MIN;
 use crate::member::tests::member;
 use crate::protocol::auth::OVERHEAD_BYTES_MAX;
+use crate::protocol::credentials::{ClusterName, PROOFS_MAX, PasswordProofs};
 use crate::protocol::node_report::tests::full_node_report;
 
 fn message(body: Body, updates: Vec<Member>) -> Message {
     let (cluster, from, to) = (ClusterId(u128::MAX - 1), NodeId(7 << 100), NodeId(3));
-    Message { cluster, from, from_name: "node-1".to_owned(), to, updates, body }
+    let (from_name, credentials) = ("node-1".to_owned(), Credentials::default());
+    Message { cluster, from, from_name, to, updates, body, credentials }
+}
+
+/// A message with the longest names, and with the most proofs if its type has any.
+fn largest_message(body: Body, updates: Vec<Member>) -> Message {
+    let name = ClusterName { text: "c".repeat(NAME_BYTES_MAX), named_by: NodeId(u128::MAX) };
+    let has_proofs = matches!(body, Body::Join(_) | Body::Ping(_) | Body::Ack { .. });
+    let proofs = PasswordProofs { salt: u64::MAX, tags: vec![u64::MAX; PROOFS_MAX] };
+    let credentials = Credentials { name: Some(name), proofs: has_proofs.then_some(proofs) };
+    Message { from_name: "n".repeat(NAME_BYTES_MAX), credentials, ..message(body, updates) }
 }
 
 /// The largest possible update: packing does not shrink it.
@@ -68,6 +79,8 @@ fn bodies() -> Vec<Body> {
         Body::Refuse(Refusal::Version((2, 3))),
         Body::Refuse(Refusal::Full(10_000)),
         Body::Refuse(Refusal::NotInRoster),
+        Body::Refuse(Refusal::ClusterName { name: "c".repeat(NAME_BYTES_MAX), is_serving: true }),
+        Body::Refuse(Refusal::Password { is_serving: false }),
         Body::Table,
         Body::LongHeartbeatReply {
             sent: Moment(1),
@@ -88,7 +101,7 @@ fn every_message_round_trips() {
         assert_eq!((count, decode(&datagram)), (2, Ok(sent)));
     }
     let digests = Box::new([u64::MAX / 3; DIGEST_RANGES]);
-    let sent = message(Body::RangeDigests { digests, is_reply: true }, Vec::new());
+    let sent = largest_message(Body::RangeDigests { digests, is_reply: true }, Vec::new());
     let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
     assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
     assert_eq!(decode(&datagram), Ok(sent));
@@ -111,8 +124,7 @@ fn leave_messages_round_trip_in_the_smallest_datagram() {
         blocked_because: Some(reason),
     };
     let round_trip = |leave| {
-        let from_name = "n".repeat(NAME_BYTES_MAX);
-        let sent = Message { from_name, ..message(Body::Leave(leave), Vec::new()) };
+        let sent = largest_message(Body::Leave(leave), Vec::new());
         let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
         assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
         decode(&datagram).unwrap().body
@@ -136,7 +148,7 @@ fn the_largest_report_round_trips_in_the_smallest_datagram() {
         Body::LongHeartbeat { sent: Moment(u64::MAX), requests_lease: true, report: report() },
         Body::RelayedReport { member: NodeId(u128::MAX), report: report() },
     ] {
-        let sent = Message { from_name: "n".repeat(NAME_BYTES_MAX), ..message(body, Vec::new()) };
+        let sent = largest_message(body, Vec::new());
         let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
         assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
         assert_eq!(decode(&datagram), Ok(sent));
@@ -154,8 +166,7 @@ fn as_many_updates_as_fit_are_sent_and_the_largest_always_fits() {
         assert_eq!(received.updates, sent.updates[..count]);
     }
     for body in bodies() {
-        let mut sent = message(body, vec![largest_update(1)]);
-        sent.from_name = "n".repeat(NAME_BYTES_MAX);
+        let sent = largest_message(body, vec![largest_update(1)]);
         let (_, count) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX);
         assert_eq!(count, 1, "{:?} has no room for one update", sent.body);
     }
@@ -188,8 +199,11 @@ fn the_longest_locator_leaves_room_for_the_updates_that_its_message_needs() {
         (Body::Welcome(longest_locator()), 2),
         (Body::Refuse(Refusal::Locator(longest_locator())), 0),
     ] {
-        let mut sent = message(body, vec![update.clone(); updates]);
-        sent.from_name = "n".repeat(NAME_BYTES_MAX);
+        let mut sent = largest_message(body, vec![update.clone(); updates]);
+        let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
+        assert_eq!(decode(&datagram).as_ref(), Ok(&sent));
+        // Only a cluster key adds overhead, and a join then has no proofs.
+        sent.credentials.proofs = None;
         let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX);
         assert_eq!(decode(&datagram), Ok(sent));
     }

@@ -6,6 +6,7 @@ mod between_clusters;
 mod bootstrap;
 mod cache_mode;
 mod cluster_conflicts;
+mod credentials;
 mod durable_voters;
 mod encryption;
 mod failure;
