@@ -14,6 +14,8 @@ const CLEAR_PORT: &str =
     "also accepts clear text: remove the clear: addresses of --listen once all clients use TLS";
 const NO_CLUSTER_KEY: &str = "has no --cluster-key, so any host that reaches its peer port can \
     forge gossip: give all nodes the same key";
+const PASSWORD_WITHOUT_KEY: &str = "has no --cluster-key, so any host that reaches its peer port \
+    can join and read all keys without the password: give all nodes the same key";
 const NO_PASSWORD: &str = "serves clients without a password: set --requirepass, and give a \
     password to each user that ACL LIST shows with `on` and `nopass`";
 const NO_ADMIN_TOKEN: &str = "has no --admin-token, so any program on its machine can make it \
@@ -43,11 +45,15 @@ impl Exposure {
         let is_peer_port_open = !config.peer.ip().is_loopback();
         let is_open = config.is_open() || is_peer_port_open || !config.admin.ip().is_loopback();
         let mode = config.given.effective_tls_mode();
+        // Under `--tls-mode require`, a peer needs a certificate to reach the keys.
+        let has_password = config.requirepass.is_some() || config.given.acl_file.is_some();
+        let bypasses_password = has_password && mode != Some(Mode::Require);
+        let no_key = if bypasses_password { PASSWORD_WITHOUT_KEY } else { NO_CLUSTER_KEY };
         let warnings = [
             (mode.is_none(), NO_TLS),
             (mode.is_some_and(Mode::accepts_clear_text), MIXED_MODE),
             (mode == Some(Mode::Require) && has_open_clear_port(&config.given), CLEAR_PORT),
-            (is_peer_port_open && config.cluster_key.is_none(), NO_CLUSTER_KEY),
+            (is_peer_port_open && config.cluster_key.is_none(), no_key),
             (config.has_admin_port() && config.admin_token.is_none(), NO_ADMIN_TOKEN),
         ];
         let applying = warnings.into_iter().filter(|&(applies, _)| applies && is_open);
@@ -139,7 +145,8 @@ mod tests {
         let keyed = "--tls-cert=c --tls-ca=a --cluster-key=k";
         let mutual = &*format!("{keyed} --tls-auth-clients=yes");
         for (flags, is_anonymous, expected) in [
-            ("", true, &[NO_PASSWORD, NO_TLS, NO_CLUSTER_KEY, NO_ADMIN_TOKEN][..]),
+            ("", true, &[NO_PASSWORD, NO_TLS, PASSWORD_WITHOUT_KEY, NO_ADMIN_TOKEN][..]),
+            ("--tls-cert=c --tls-ca=a --admin-token=t", false, &[NO_CLUSTER_KEY]),
             ("--admin-token=t --cluster-key=k", false, &[NO_TLS]),
             (keyed, false, &[NO_ADMIN_TOKEN]),
             (
