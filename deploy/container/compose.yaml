@@ -10,6 +10,8 @@ x-node: &node
     PICCOLO_EXPECT: "3"
     PICCOLO_DATA_DIR: /var/lib/piccolo
     PICCOLO_REQUIREPASS: ${PICCOLO_REQUIREPASS:?choose a password for clients}
+    # Optional. For a cluster key, add compose.key.yaml.
+    PICCOLO_CLUSTER_NAME: ${PICCOLO_CLUSTER_NAME:-}
     # The three nodes share the machine's cores.
     PICCOLO_SHARDS: "1"
     PICCOLO_PIN: "off"

@@ -66,6 +66,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: PICCOLO_REQUIREPASS
               valueFrom: {secretKeyRef: {name: piccolo, key: password}}
+            # Optional. Nodes with different names refuse each other.
+            - {name: PICCOLO_CLUSTER_NAME, value: ""}
           # Small enough for a trial on two cores. Under load, request one core for each shard.
           resources: {requests: {cpu: 250m, memory: 2Gi}}
           # The pod is ready once this node has its replicas again, however long that takes.

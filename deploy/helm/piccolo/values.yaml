@@ -12,6 +12,10 @@ replicas: 3
 # failed pod. The volumes hold only members, users and settings: docs/operations/cache.md.
 cache: false
 
+# Nodes and gateways with different names refuse each other. To change it, first upgrade without a
+# name: docs/operations/separating-clusters.md.
+clusterName: ""
+
 # An earlier release, such as 0.6.0, to which the nodes can return: docs/operations/upgrading.md.
 compatibleWith: ""
 

@@ -52,6 +52,14 @@ def test_the_compatible_release_becomes_a_variable(release: str) -> None:
     assert "COMPATIBLE" not in json.dumps(render())
 
 
+def test_the_cluster_name_reaches_the_nodes_and_the_gateways() -> None:
+    objects = render("clusterName=shop")
+    for workload, prefix in (("StatefulSet/db", "PICCOLO"), ("Deployment/db-rest", "CERIALIZER")):
+        [container] = pod(objects[workload])["containers"]
+        assert {"name": f"{prefix}_CLUSTER_NAME", "value": "shop"} in container["env"]
+    assert "CLUSTER_NAME" not in json.dumps(render())
+
+
 def test_a_cache_can_stay_compatible_with_0_6_0() -> None:
     objects = json.dumps(render("cache=true,compatibleWith=0.6.0"))
     assert "--cache" in objects and "PICCOLO_COMPATIBLE_WITH" in objects
@@ -82,6 +90,7 @@ def test_the_container_files_have_the_versions_of_the_project() -> None:
         ("cache=true,compatibleWith=0.5.0", "remove compatibleWith"),
         ("cache=true,localReads=true", "remove localReads"),
         ("localReads=on", "/localReads"),
+        ("clusterName=caf\u00e9", "/clusterName"),
         ("localReads=true,settings.acks=leader", "acks=majority"),
         ("localReads=true,settings.replicas=4", "at most 3"),
         ("localReads=true,zones.label=rack", "needs zones.label"),

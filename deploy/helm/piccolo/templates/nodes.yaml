@@ -118,6 +118,9 @@ spec:
               {{ include "piccolo.fromSecret" (list . "password.alternate") }}
             - name: PICCOLO_WORKER
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- with .Values.clusterName }}
+            - {name: PICCOLO_CLUSTER_NAME, value: {{ quote . }}}
+            {{- end }}
             {{- with .Values.compatibleWith }}
             - {name: PICCOLO_COMPATIBLE_WITH, value: {{ quote . }}}
             {{- end }}

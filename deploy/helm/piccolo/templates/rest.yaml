@@ -54,6 +54,9 @@ spec:
               {{ include "piccolo.fromSecret" (list . "rest.token") }}
             - name: CERIALIZER_TOKEN_ALTERNATE
               {{ include "piccolo.fromSecret" (list . "rest.token.alternate") }}
+            {{- with .Values.clusterName }}
+            - {name: CERIALIZER_CLUSTER_NAME, value: {{ quote . }}}
+            {{- end }}
             {{- if .Values.localReads }}
             - {name: CERIALIZER_LOCAL_READS, value: "yes"}
             {{- end }}

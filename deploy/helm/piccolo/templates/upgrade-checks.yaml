@@ -31,6 +31,17 @@
 {{- fail "cache is fixed at installation: install a new release, and move the clients to it" }}
 {{- end }}
 
+{{- /* The running nodes would refuse the first pod that has another name. */}}
+{{- range dig "spec" "template" "spec" "containers" list . }}
+{{- range .env }}
+{{- if and (eq .name "PICCOLO_CLUSTER_NAME") $nodes.spec.replicas $.Values.clusterName }}
+{{- if ne (toString .value) $.Values.clusterName }}
+{{- fail (printf "clusterName is %s: first upgrade with an empty clusterName" .value) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- $wanted := $.Values.persistence }}
 {{- if eq $wanted.enabled (empty .spec.volumeClaimTemplates) }}
 {{- fail "persistence.enabled is fixed at installation: restore a backup into a new release" }}
