@@ -1,5 +1,7 @@
 //! Membership conflicts: two clusters claim the same node after an operator error or a pause.
 
+mod separation;
+
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 

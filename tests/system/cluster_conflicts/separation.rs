@@ -1,0 +1,95 @@
+//! Cluster names and passwords keep a real node out of a cluster that it was not meant for.
+
+use std::env;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::collections::models::call_line;
+use crate::harness::process::{piccolo, run_ok};
+use crate::harness::{Cluster, HANG_TIMEOUT, Node, Reply, until};
+
+const NAMED: [&str; 2] = ["--cluster-name=production", "--requirepass=production"];
+
+#[test]
+fn a_node_with_another_name_or_password_exits_and_both_sides_say_why() {
+    let cluster = Cluster::start("separation-refused", 1, &NAMED);
+    for (flag, reason) in [
+        ("--cluster-name=staging", "has the cluster name production, and this node has staging"),
+        ("--requirepass=staging", "shares no password with this node"),
+    ] {
+        assert_refused(&cluster, &cluster.seeds(), flag, reason);
+    }
+    let member = &cluster.nodes[0];
+    member.running().wait_for_output("has the cluster name staging, and this node has production");
+    member.running().wait_for_output("shares no password with this node");
+    assert_eq!(member.admin.members().unwrap().len(), 1);
+}
+
+#[test]
+fn a_node_joins_with_any_password_that_the_cluster_was_given() {
+    let flags = ["--requirepass=flag", "--requirepass-alternate=alternate"];
+    let cluster = Cluster::start("separation-changed", 1, &flags);
+    let mut client = cluster.nodes[0].connect();
+    for line in ["AUTH flag", "CONFIG SET requirepass set", "ACL SETUSER default resetpass >rule"] {
+        assert_eq!(call_line(&mut client, line), Reply::ok(), "{line}");
+    }
+    let seed = cluster.seeds();
+    let _nodes = ["flag", "alternate", "set", "rule"].map(|password| {
+        let flags = ["--join", &seed, "--requirepass", password, "--shards=1"];
+        let mut node = Node::new(password, &cluster.folder).flags(flags);
+        node.start();
+        node.running().wait_for_output("entered");
+        node
+    });
+}
+
+#[test]
+fn a_member_that_restarts_with_another_password_is_reported() {
+    let mut cluster = Cluster::start("separation-restart", 2, &NAMED);
+    cluster.nodes[1].stop();
+    cluster.nodes[1].set_flag("--requirepass", "staging");
+    cluster.rejoin(1);
+    cluster.nodes[1].wait_ready();
+    let text = "--requirepass differs (a password on a; another password on b)";
+    until(HANG_TIMEOUT, "status reports it", || {
+        let status = status(&cluster.nodes[0]);
+        (status.starts_with("OK") && status.contains(text)).then_some(()).ok_or(status)
+    });
+}
+
+/// The stage of that name runs these tests with each release.
+mod upgrade {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs a released node in PICCOLO_RELEASED"]
+    fn released_nodes_and_named_nodes_join_each_other() {
+        let released = PathBuf::from(env::var_os("PICCOLO_RELEASED").expect("the released node"));
+        let start_released = |node: &mut Node| node.set_program(&released);
+        let mut cluster =
+            Cluster::start_with("separation-released", 1, &NAMED[1..], start_released);
+        let named = cluster.add(&NAMED);
+        let seed = cluster.nodes[named].peer.to_string();
+        let mut old = Node::new("old", &cluster.folder).flags(["--join", &seed, NAMED[1]]);
+        start_released(&mut old);
+        old.start();
+        old.wait_ready();
+        assert_refused(&cluster, &cluster.seeds(), "--requirepass=staging", "shares no password");
+        assert_refused(&cluster, &old.peer.to_string(), "--cluster-name=staging", "cluster name");
+    }
+}
+
+#[track_caller]
+fn assert_refused(cluster: &Cluster, seeds: &str, flag: &str, reason: &str) {
+    let mut stranger = Node::new("stranger", &cluster.folder).flags(["--join", seeds, flag]);
+    stranger.start();
+    let status = stranger.process.as_mut().unwrap().wait(HANG_TIMEOUT);
+    let printed = stranger.running().printed();
+    assert_eq!(status.code(), Some(2), "{printed}");
+    assert!(printed.lines().last().is_some_and(|line| line.contains(reason)), "{printed}");
+}
+
+fn status(node: &Node) -> String {
+    let admin = format!("--admin={}", node.admin.0);
+    run_ok(Command::new(piccolo()).args(["status", &admin]))
+}
