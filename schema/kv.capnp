@@ -44,6 +44,7 @@ struct Welcome {
   cluster @2 :Id;
   node @3 :Text;               # the node's name
   valueBytesMax @4 :UInt32;
+  clusterName @5 :Text;        # the node's --cluster-name. Empty: none, or a release before 0.7.0
 }
 
 struct Request {

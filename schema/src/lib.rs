@@ -31,6 +31,8 @@ pub mod database;
 mod deprecated;
 pub mod features;
 pub mod framing;
+#[doc(hidden)]
+pub mod identity;
 pub mod ids;
 pub mod key;
 pub mod key_slot;

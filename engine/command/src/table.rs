@@ -429,7 +429,7 @@ const BASIC: &[Row] = commands! {
         "Choose the version of the protocol, authenticate and name the connection",
         allows_busy: true,
         secrets: &[("auth", 2)],
-        note: "Versions 2 and 3; `AUTH` and `SETNAME`.";
+        note: "Versions 2 and 3; `AUTH` and `SETNAME`. `CLUSTERID` adds the cluster's id and name.";
     "auth" -2 [NOSCRIPT LOADING STALE FAST NO_AUTH NOQUEUE] (0 0 0) Connection "1.0.0"
         Session(Auth),
         "Authenticate to the server",

@@ -133,6 +133,21 @@ pub fn read_hello_user(frame: &[u8]) -> Result<Vec<u8>, Malformed> {
     }
 }
 
+/// The cluster's name in a welcome; `None` if it has none, or for any other frame.
+///
+/// # Errors
+///
+/// As [`read()`].
+#[doc(hidden)]
+pub fn read_welcome_cluster_name(frame: &[u8]) -> Result<Option<String>, Malformed> {
+    let message = open(frame)?;
+    let name = match message.get_root::<wire::frame::Reader<'_>>()?.which()? {
+        wire::frame::Welcome(welcome) => welcome?.get_cluster_name()?.to_str()?,
+        _ => "",
+    };
+    Ok((!name.is_empty()).then(|| name.to_owned()))
+}
+
 /// As [`read()`], starting at the item with index `first`, until `take` declines an item by
 /// returning false. Returns the index of that item, or `None` if all were taken.
 ///

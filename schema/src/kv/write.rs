@@ -69,12 +69,25 @@ pub fn write_hello_as(user: &[u8], hello: &Hello<'_>, buffer: &mut Vec<u8>) {
 
 /// Appends the first frame of a node.
 pub fn write_welcome(welcome: &Welcome<'_>, buffer: &mut Vec<u8>) {
+    write_named_welcome(welcome, None, buffer);
+}
+
+/// As [`write_welcome`], with the node's `--cluster-name`.
+#[doc(hidden)]
+pub fn write_named_welcome(
+    welcome: &Welcome<'_>,
+    cluster_name: Option<&str>,
+    buffer: &mut Vec<u8>,
+) {
     let mut message = Builder::new_default();
     let mut to = message.init_root::<wire::frame::Builder<'_>>().init_welcome();
     to.set_protocol(welcome.protocol);
     to.set_features(welcome.features);
     to.set_node(welcome.node);
     to.set_value_bytes_max(welcome.value_bytes_max);
+    if let Some(name) = cluster_name {
+        to.set_cluster_name(name);
+    }
     let mut id = to.init_cluster();
     id.set_high((welcome.cluster.0 >> 64) as u64);
     id.set_low(welcome.cluster.0 as u64);

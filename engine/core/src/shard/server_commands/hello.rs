@@ -1,6 +1,7 @@
 //! HELLO and AUTH: authentication and the choice of RESP version.
 
 use piccolo_command::acl::DEFAULT_USER;
+use piccolo_resp::client::IdentityQuery;
 use piccolo_resp::{Args, Reply};
 
 use super::client::INVALID_CLIENT_NAME_ERROR;
@@ -27,6 +28,8 @@ struct HelloOptions<'a> {
     resp3: Option<bool>,
     credentials: Option<Credentials>,
     name: Option<&'a [u8]>,
+    /// Other clients get exactly the fields of Redis.
+    asks_for_cluster: bool,
 }
 
 impl ServerCommandCall<'_> {
@@ -60,7 +63,16 @@ impl ServerCommandCall<'_> {
         }
         let (id, resp3, mode) = (session.info.id, session.resp3, session.server_mode());
         let zone = context.users.shared.settings.zone();
-        self.send_reply(|reply| write_hello(id, resp3, mode, &zone, reply));
+        let mut more_fields = Vec::new();
+        if !zone.is_empty() {
+            more_fields.push(("availability_zone", zone));
+        }
+        if options.asks_for_cluster {
+            let name = context.users.shared.cluster_name().unwrap_or_default();
+            more_fields.push((IdentityQuery::CLUSTER_FIELD, format!("{:032x}", context.cluster.0)));
+            more_fields.push((IdentityQuery::CLUSTER_NAME_FIELD, name.to_owned()));
+        }
+        self.send_reply(|reply| write_hello(id, resp3, mode, &more_fields, reply));
         true
     }
 
@@ -113,6 +125,8 @@ fn parse_hello<'a>(args: &Args<'a>) -> Result<HelloOptions<'a>, String> {
             options.credentials = Some(Credentials::password(operand()?, operand()?));
         } else if option.eq_ignore_ascii_case(b"setname") {
             options.name = Some(operand()?);
+        } else if option.eq_ignore_ascii_case(IdentityQuery::HELLO_OPTION.as_bytes()) {
+            options.asks_for_cluster = true;
         } else {
             return Err(hello_option_syntax_error(option));
         }
@@ -128,8 +142,14 @@ fn hello_option_syntax_error(option: &[u8]) -> String {
     format!("ERR Syntax error in HELLO option '{option}'")
 }
 
-fn write_hello(id: u64, resp3: bool, mode: &str, zone: &str, reply: &mut Reply<'_>) {
-    reply.map(7 + usize::from(!zone.is_empty()));
+fn write_hello(
+    id: u64,
+    resp3: bool,
+    mode: &str,
+    more_fields: &[(&str, String)],
+    reply: &mut Reply<'_>,
+) {
+    reply.map(7 + more_fields.len());
     reply.field("server").bulk(b"redis");
     reply.field("version").bulk(HELLO_VERSION.as_bytes());
     reply.field("proto").integer(if resp3 { 3 } else { 2 });
@@ -137,7 +157,7 @@ fn write_hello(id: u64, resp3: bool, mode: &str, zone: &str, reply: &mut Reply<'
     reply.field("mode").bulk(mode.as_bytes());
     reply.field("role").bulk(b"master");
     piccolo_command::modules::write_list(reply.field("modules"));
-    if !zone.is_empty() {
-        reply.field("availability_zone").bulk(zone.as_bytes());
+    for (name, value) in more_fields {
+        reply.field(name).bulk(value.as_bytes());
     }
 }

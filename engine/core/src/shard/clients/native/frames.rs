@@ -330,6 +330,6 @@ fn on_hello(
             native.batch.allow_flat();
         }
     }
-    kv::write_welcome(&welcome, &mut outbox.bytes);
+    kv::write_named_welcome(&welcome, context.users.shared.cluster_name(), &mut outbox.bytes);
     Ok(true)
 }
