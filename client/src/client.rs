@@ -26,6 +26,10 @@ use crate::watch::{Watch, Watcher};
 /// connection between calls, as a leaving node does, the client notices before it sends the next
 /// call.
 ///
+/// The client stays with the cluster that it reaches first. It sends no request to a node of
+/// another cluster, and reports that node through the `log` crate. It follows a recreated cluster
+/// once every seed that answers names it, and no old node has answered for 10 s.
+///
 /// ```no_run
 /// use piccolo_client::{Client, Options};
 ///
@@ -73,8 +77,8 @@ impl Client {
         Self::connect_with(seeds, options, Security::default())
     }
 
-    /// As [`Self::connect`], with an ACL user or TLS files. Redis commands, watches and Pub/Sub use
-    /// them too.
+    /// As [`Self::connect`], with an ACL user, TLS files or a cluster name. Redis commands,
+    /// watches and Pub/Sub use them too.
     ///
     /// # Errors
     ///
@@ -84,8 +88,8 @@ impl Client {
         options: Options,
         security: Security,
     ) -> Result<Self, Error> {
-        let (seeds, transport) = security.resolve(seeds)?;
-        Self::open(seeds, Settings { options, user: security.user, transport })
+        let (seeds, settings) = security.into_settings(seeds, options)?;
+        Self::open(seeds, settings)
     }
 
     pub(crate) fn open(seeds: Vec<String>, settings: Settings) -> Result<Self, Error> {
@@ -214,6 +218,7 @@ impl Client {
             self.database,
             prefix,
         );
+        let watcher = watcher.guarded_by(self.settings.guard.clone());
         Watch::with_transport(watcher, self.settings.transport.clone())
     }
 
@@ -289,7 +294,9 @@ impl Client {
         commands: &[impl AsRef<[A]>],
     ) -> Result<Vec<Result<Value, Error>>, Error> {
         let pipeline = Pipeline::for_shared_connection(commands)?;
-        if self.command_connection.take_if(|connection| !connection.is_reusable()).is_some() {
+        let cluster = self.settings.guard.cluster();
+        if self.command_connection.take_if(|connection| !connection.is_reusable(cluster)).is_some()
+        {
             self.routing.mark_stale();
         }
         self.count_calls(commands.len());
@@ -306,15 +313,12 @@ impl Client {
     ///
     /// No node accepts the connection.
     pub fn connection(&mut self) -> Result<Connection, Error> {
-        let mut last = Error::no_address();
-        for address in self.routing.rotate_addresses() {
-            match Connection::open(&address, &self.settings) {
-                Ok(mut connection) => return connection.select(self.database).map(|()| connection),
-                Err(error) => last = error,
-            }
-            self.routing.mark_unreachable(address);
-        }
-        Err(last)
+        let Self { settings, routing, .. } = self;
+        let mut connection = settings.try_each_address(routing.rotate_addresses(), |address| {
+            Connection::open(address, settings)
+                .inspect_err(|_| routing.mark_unreachable(address.to_owned()))
+        })?;
+        connection.select(self.database).map(|()| connection)
     }
 
     fn count_calls(&mut self, calls: usize) {
@@ -328,6 +332,10 @@ impl Client {
     fn attempt_calls(&mut self, attempts: &mut Attempts<'_>) -> Result<(), Error> {
         let mut calls_by_node: BTreeMap<String, NodeCalls> = BTreeMap::new();
         self.fallback_address = None;
+        let cluster = self.settings.guard.cluster();
+        if self.routing.enter_cluster(cluster) {
+            self.links.retain(|_, link| link.cluster == cluster);
+        }
         self.links.values_mut().for_each(Link::invalidate_open_check);
         let mut local = self.routing.local_address(attempts);
         if let Some(address) = local.take_if(|it| self.ensure_link(it).is_err()) {
@@ -390,14 +398,9 @@ impl Client {
                 return Ok(address);
             }
         }
-        let mut last = Error::no_address();
-        for address in self.routing.addresses() {
-            match self.ensure_link(&address) {
-                Ok(()) => return Ok(address),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        self.settings.clone().try_each_address(self.routing.addresses(), |address| {
+            self.ensure_link(address).map(|()| address.to_owned())
+        })
     }
 
     /// Ensures that there is a link to `address` which the node has not closed. Also selects the
@@ -418,10 +421,12 @@ impl Client {
 
     /// Fetches the slot leaders from any node.
     fn refresh_ring(&mut self) {
+        // Only a new handshake tells which cluster such a node has joined since.
+        self.links.retain(|_, link| link.cluster.is_some());
         let calls = [Call::topology()];
         let mut attempts = Attempts::new(&calls, 1);
         attempts.failure = self.attempt_calls(&mut attempts).err();
-        self.routing.finish_refresh(attempts.into_results().remove(0).ok());
+        self.routing.finish_refresh(attempts.into_results().remove(0).ok(), &self.settings.guard);
     }
 }
 

@@ -6,6 +6,7 @@ use piccolo_resp::client::{Cause, ServerError};
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{DATABASES, FLAT_READS};
 use piccolo_schema::framing;
+use piccolo_schema::identity::Identity;
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::kv::{
     self, Answer, Entry, Item, Malformed, Op, PROTOCOL, Reason, Reply, Request, RequestBatch, Set,
@@ -130,6 +131,7 @@ pub struct Conversation {
     delivers_values_in_chunks: bool,
     /// What the node has reported about itself; `None` until the handshake is complete.
     host: Option<Host>,
+    cluster_name: Option<String>,
     node_supports_databases: bool,
     /// The queued requests that are not yet encoded into `outbox`.
     batch: RequestBatch,
@@ -192,6 +194,7 @@ impl Conversation {
             unconfirmed_hello_bytes: is_named_user(user).then_some(outbox.len()),
             delivers_values_in_chunks,
             host: None,
+            cluster_name: None,
             node_supports_databases: false,
             batch: RequestBatch::default(),
             outbox,
@@ -210,6 +213,13 @@ impl Conversation {
     /// What the node has reported about itself, once the handshake is complete.
     pub fn host(&self) -> Option<&Host> {
         self.host.as_ref()
+    }
+
+    /// The node's cluster, once the handshake is complete.
+    #[doc(hidden)]
+    pub fn identity(&self) -> Option<Identity> {
+        let cluster = self.host.as_ref()?.cluster;
+        Some(Identity::Node { cluster, cluster_name: self.cluster_name.clone() })
     }
 
     /// Selects the database of later requests. Returns false and changes nothing, unless it is
@@ -433,6 +443,9 @@ impl Conversation {
         value: Option<&[u8]>,
         take: &mut impl FnMut(Event<'_>),
     ) -> Result<(), Broken> {
+        if self.host.is_none() {
+            self.cluster_name = kv::read_welcome_cluster_name(frame)?;
+        }
         let mut result = Ok(());
         kv::read(frame, |item| {
             if result.is_ok() {

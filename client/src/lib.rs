@@ -26,6 +26,7 @@ pub mod command;
 mod conversation;
 mod error;
 mod greeting;
+mod guard;
 mod link;
 pub mod pubsub;
 mod ring;
@@ -44,6 +45,8 @@ pub use conversation::{
 };
 pub use error::Error;
 pub use greeting::Greeting;
+#[doc(hidden)]
+pub use guard::ClusterGuard;
 pub use piccolo_schema::database::Database;
 pub use piccolo_schema::kv;
 pub use ring::Ring;

@@ -3,6 +3,8 @@
 use std::io::{self, Read, Write};
 
 use piccolo_schema::database::Database;
+use piccolo_schema::identity::Identity;
+use piccolo_schema::ids::ClusterId;
 
 use crate::call::Call;
 use crate::conversation::{Broken, Conversation, Event, Unasked};
@@ -43,6 +45,7 @@ impl LinkError {
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) address: String,
+    pub(crate) cluster: ClusterId,
     stream: Stream,
     pub(crate) conversation: Conversation,
     /// Scratch space that the socket is read into.
@@ -54,24 +57,32 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Connects to a node and completes the handshake.
+    /// Connects to a node of the client's cluster.
     pub(crate) fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
+        let (link, cluster) = settings.admit(address, Self::handshake(address, settings))?;
+        Ok(Self { cluster, ..link })
+    }
+
+    fn handshake(address: &str, settings: &Settings) -> Result<(Self, Identity), Error> {
         let stream =
             settings.connect(address).map_err(|error| Error::unreachable(address, &error))?;
         let mut link = Self {
             address: address.to_owned(),
+            cluster: ClusterId::NONE,
             stream,
             conversation: Conversation::for_user(&settings.user, settings.greeting()),
             buffer: vec![0; READ_BUFFER_BYTES],
             in_flight_bytes: 0,
             is_known_open: true,
         };
-        while link.conversation.host().is_none() {
+        loop {
+            if let Some(identity) = link.conversation.identity() {
+                return Ok((link, identity));
+            }
             link.send()
                 .and_then(|()| link.receive(|_| ()))
                 .map_err(|error| error.into_error(address))?;
         }
-        Ok(link)
     }
 
     /// Selects the database of later requests.

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::ClusterId;
 
 use crate::attempts::Attempts;
 use crate::call::{Call, Outcome};
+use crate::guard::ClusterGuard;
 use crate::ring::Ring;
 
 /// The number of calls between refreshes of the ring. Slot migrations are rare, and a stale ring
@@ -20,6 +22,8 @@ const RING_REFRESH_CALLS_AFTER_FAILURE: u64 = 1000;
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
     seeds: Vec<String>,
+    /// The cluster that `ring` describes.
+    cluster: ClusterId,
     ring: Ring,
     /// The addresses that were unreachable since the last refresh of the ring.
     unreachable_addresses: BTreeSet<String>,
@@ -35,6 +39,17 @@ impl Routing {
 
     pub(crate) fn ring(&self) -> &Ring {
         &self.ring
+    }
+
+    /// Returns whether `cluster` is new, so that the connections to any other must be closed.
+    pub(crate) fn enter_cluster(&mut self, cluster: ClusterId) -> bool {
+        let old = std::mem::replace(&mut self.cluster, cluster);
+        if old != cluster && old.is_some() {
+            self.ring = Ring::default();
+            self.unreachable_addresses.clear();
+            self.mark_stale();
+        }
+        old != cluster
     }
 
     /// The first seed, if it gets this attempt instead of the leaders. A batch with a write goes to
@@ -99,13 +114,16 @@ impl Routing {
     }
 
     /// Takes the outcome of [`Call::topology`], or keeps the old ring without one. Either way,
-    /// restarts the countdown and forgets which addresses were unreachable.
-    pub(crate) fn finish_refresh(&mut self, outcome: Option<Outcome>) {
+    /// restarts the countdown and forgets which addresses were unreachable. Addresses are learned
+    /// only once there is a cluster against which to check them.
+    pub(crate) fn finish_refresh(&mut self, outcome: Option<Outcome>, guard: &ClusterGuard) {
         self.calls_until_ring_refresh = RING_REFRESH_CALLS;
         self.unreachable_addresses.clear();
         if let Some(Outcome::Topology(topology)) = outcome
             && !topology.nodes.is_empty()
+            && guard.cluster().is_some()
         {
+            guard.set_members(topology.nodes.iter().map(|node| node.client.clone()));
             self.ring.learn(&topology);
         }
     }

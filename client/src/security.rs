@@ -1,6 +1,8 @@
-//! The user and the TLS settings of a client.
+//! The user, the TLS settings and the cluster name of a client.
 
 use crate::error::Error;
+use crate::guard::ClusterGuard;
+use crate::settings::{Options, Settings};
 use crate::transport::Transport;
 
 /// Settings for [`Client::connect_with`](crate::Client::connect_with). The default is the default
@@ -8,7 +10,8 @@ use crate::transport::Transport;
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 #[must_use]
 pub struct Security {
-    pub(crate) user: Vec<u8>,
+    user: Vec<u8>,
+    cluster_name: Option<String>,
     #[cfg(feature = "tls")]
     files: Option<piccolo_tls::Files>,
 }
@@ -27,11 +30,25 @@ impl Security {
         self
     }
 
-    /// The `HOST:PORT` of each seed, and the transport to all nodes.
-    pub(crate) fn resolve(
-        &self,
+    /// Uses no node that was started with another `--cluster-name`. A node without a name matches.
+    pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
+        self.cluster_name = Some(name.into()).filter(|name| !name.is_empty());
+        self
+    }
+
+    /// The `HOST:PORT` of each seed, and the settings of all connections.
+    pub(crate) fn into_settings(
+        self,
         seeds: &[impl AsRef<str>],
-    ) -> Result<(Vec<String>, Transport), Error> {
+        options: Options,
+    ) -> Result<(Vec<String>, Settings), Error> {
+        let (seeds, transport) = self.resolve(seeds)?;
+        let guard = ClusterGuard::new(seeds.clone(), self.cluster_name);
+        Ok((seeds, Settings { options, user: self.user, transport, guard }))
+    }
+
+    /// The `HOST:PORT` of each seed, and the transport to all nodes.
+    fn resolve(&self, seeds: &[impl AsRef<str>]) -> Result<(Vec<String>, Transport), Error> {
         let has_scheme = |scheme| seeds.iter().any(|seed| seed.as_ref().starts_with(scheme));
         let addresses =
             seeds.iter().map(|seed| address_of(seed.as_ref())).collect::<Result<Vec<_>, _>>()?;

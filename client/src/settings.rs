@@ -3,8 +3,12 @@
 use std::time::Duration;
 
 use piccolo_resp::client::Handshake;
+use piccolo_schema::identity::Identity;
+use piccolo_schema::ids::ClusterId;
 
+use crate::error::Error;
 use crate::greeting::{Greeting, is_named_user};
+use crate::guard::ClusterGuard;
 use crate::transport::{Stream, Transport};
 
 /// How a client connects and for how long it tries.
@@ -51,11 +55,73 @@ pub(crate) struct Settings {
     /// Empty for the default user.
     pub(crate) user: Vec<u8>,
     pub(crate) transport: Transport,
+    pub(crate) guard: ClusterGuard,
 }
 
 impl Settings {
     pub(crate) fn connect(&self, address: &str) -> std::io::Result<Stream> {
         self.transport.connect(address, self.options.timeout)
+    }
+
+    /// Ends every attempt to connect. Returns the connection with its cluster, if it may be used.
+    pub(crate) fn admit<T>(
+        &self,
+        address: &str,
+        handshake: Result<(T, Identity), Error>,
+    ) -> Result<(T, ClusterId), Error> {
+        let (connection, identity) = handshake.inspect_err(|error| {
+            let refusal =
+                if let Error::Refused { reason, .. } = error { Some(*reason) } else { None };
+            self.guard.record_failure(address, refusal);
+        })?;
+        match self.guard.admit(address, &identity) {
+            Ok(cluster) => Ok((connection, cluster)),
+            Err(mismatch) => Err(Error::Unreachable { detail: format!("{address} {mismatch}") }),
+        }
+    }
+
+    /// Calls `attempt` with `addresses` and all other known ones, until it succeeds. Starts again
+    /// if the failures show that the cluster was recreated. Fails with the last error.
+    pub(crate) fn try_each_address<T>(
+        &self,
+        addresses: Vec<String>,
+        mut attempt: impl FnMut(&str) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let (addresses, mut last) = (self.guard.addresses_after(addresses), Error::no_address());
+        for _ in 0..2 {
+            for address in &addresses {
+                match attempt(address) {
+                    Ok(done) => return Ok(done),
+                    Err(error) => last = error,
+                }
+            }
+            if !self.guard.review() {
+                break;
+            }
+        }
+        Err(last)
+    }
+
+    /// The async form of [`Self::try_each_address`].
+    #[cfg(feature = "tokio")]
+    pub(crate) async fn try_each_address_async<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        addresses: Vec<String>,
+        attempt: impl Fn(String) -> F,
+    ) -> Result<T, Error> {
+        let (addresses, mut last) = (self.guard.addresses_after(addresses), Error::no_address());
+        for _ in 0..2 {
+            for address in &addresses {
+                match attempt(address.clone()).await {
+                    Ok(done) => return Ok(done),
+                    Err(error) => last = error,
+                }
+            }
+            if !self.guard.review() {
+                break;
+            }
+        }
+        Err(last)
     }
 
     /// Authenticates and names a RESP connection.

@@ -9,7 +9,6 @@ use super::Connection;
 use super::cluster::Cluster;
 use super::pool::Pool;
 use crate::command::{Pipeline, Value};
-use crate::settings::Settings;
 use crate::{Call, Entry, Error, Options, Outcome, Page, Ring, Security, SetHow};
 
 /// An async client, with the routing and the retries of the [blocking one](crate::Client). Clones
@@ -31,15 +30,14 @@ impl Client {
         Self::connect_with(seeds, options, Security::default()).await
     }
 
-    /// [Connects with an ACL user or TLS files](crate::Client::connect_with). The first read of the
-    /// files blocks the thread.
+    /// [Connects with an ACL user, TLS files or a cluster name](crate::Client::connect_with). The
+    /// first read of the files blocks the thread.
     pub async fn connect_with(
         seeds: &[impl AsRef<str>],
         options: Options,
         security: Security,
     ) -> Result<Self, Error> {
-        let (seeds, transport) = security.resolve(seeds)?;
-        let settings = Settings { options, user: security.user, transport };
+        let (seeds, settings) = security.into_settings(seeds, options)?;
         let cluster = Arc::new(Cluster::connect(seeds, settings).await?);
         Ok(Self { cluster, pool: Arc::new(Pool::new()), database: Database::FIRST })
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::ClusterId;
 
 use super::link::Link;
 use super::{Connection, lock};
@@ -68,15 +69,12 @@ impl Cluster {
 
     /// A new RESP connection to the first node that accepts one.
     pub(super) async fn open_connection(&self) -> Result<Connection, Error> {
-        let (addresses, mut last) = (self.nodes().routing.rotate_addresses(), Error::no_address());
-        for address in addresses {
-            match Connection::open(&address, &self.settings).await {
-                Ok(connection) => return Ok(connection),
-                Err(error) => last = error,
-            }
-            self.nodes().routing.mark_unreachable(address);
-        }
-        Err(last)
+        let addresses = self.nodes().routing.rotate_addresses();
+        let open = |address: String| async move {
+            let connection = Connection::open(&address, &self.settings).await;
+            connection.inspect_err(|_| self.nodes().routing.mark_unreachable(address))
+        };
+        self.settings.try_each_address_async(addresses, open).await
     }
 
     pub(super) fn record_lost_connection(&self, address: &str) {
@@ -86,8 +84,10 @@ impl Cluster {
     }
 
     async fn refresh_ring(&self) {
+        // Only a new handshake tells which cluster such a node has joined since.
+        self.nodes().links.retain(|_, link| link.cluster().is_none_or(ClusterId::is_some));
         let outcome = self.batch(Database::FIRST, &[Call::topology()]).await.remove(0);
-        self.nodes().routing.finish_refresh(outcome.ok());
+        self.nodes().routing.finish_refresh(outcome.ok(), &self.settings.guard);
     }
 
     /// The link for each call in `todo`. Calls on one key get the same link, which keeps them in
@@ -99,6 +99,10 @@ impl Cluster {
     ) -> Result<Vec<Arc<Link>>, Error> {
         let leaders: Vec<_> = {
             let Nodes { routing, links } = &mut *self.nodes();
+            let cluster = self.settings.guard.cluster();
+            if routing.enter_cluster(cluster) {
+                links.retain(|_, link| link.cluster() == Some(cluster));
+            }
             let local = routing.local_address(attempts);
             let Attempts { calls, todo, .. } = &*attempts;
             let addresses = todo.iter().map(|index| {
@@ -119,18 +123,15 @@ impl Cluster {
 
     /// An open link, or else a new one to the first seed or member that accepts it.
     async fn any_link(&self) -> Result<Arc<Link>, Error> {
-        if let Some(link) = self.nodes().links.values().find(|link| link.was_accepted()) {
+        if let Some(link) = self.nodes().links.values().find(|link| link.cluster().is_some()) {
             return Ok(Arc::clone(link));
         }
-        let (addresses, mut last) = (self.nodes().routing.addresses(), Error::no_address());
-        for address in addresses {
+        let addresses = self.nodes().routing.addresses();
+        let open = |address: String| async move {
             let link = self.link_to(&address, &mut self.nodes().links);
-            match link.wait_for_handshake().await {
-                Ok(()) => return Ok(link),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+            link.wait_for_handshake().await.map(|()| link)
+        };
+        self.settings.try_each_address_async(addresses, open).await
     }
 
     fn link_to(&self, address: &str, links: &mut BTreeMap<String, Arc<Link>>) -> Arc<Link> {
@@ -147,7 +148,7 @@ impl Cluster {
         let Nodes { routing, links } = &mut *nodes;
         for (address, link) in links.extract_if(.., |_, link| link.failure().is_some()) {
             routing.mark_unreachable(address);
-            if link.was_accepted() {
+            if link.cluster().is_some() {
                 routing.mark_stale();
             }
         }

@@ -4,12 +4,15 @@ use std::io;
 use std::net::Shutdown;
 use std::time::Duration;
 
+use piccolo_resp::client::{Commands, IdentityQuery, IdentityStep, Session};
 use piccolo_schema::database::Database;
+use piccolo_schema::identity::Identity;
+use piccolo_schema::ids::ClusterId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::transport::{Stream, connect, is_idle_and_open, socket, within};
 use crate::command::{ConnectionState, Pipeline, Replies, Value};
-use crate::error::Error;
+use crate::error::{Error, error_from_reply};
 use crate::link::IN_FLIGHT_BYTES_MAX;
 use crate::settings::Settings;
 
@@ -60,8 +63,15 @@ impl Connection {
         self.state.finish_receive(value)
     }
 
-    /// Connects and logs in.
+    /// Connects to a node of the client's cluster, and logs in.
     pub(super) async fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
+        let handshake = Self::handshake(address, settings).await;
+        let (mut connection, cluster) = settings.admit(address, handshake)?;
+        connection.state.cluster = cluster;
+        Ok(connection)
+    }
+
+    async fn handshake(address: &str, settings: &Settings) -> Result<(Self, Identity), Error> {
         let stream = connect(address, settings)
             .await
             .map_err(|error| Error::unreachable(address, &error))?;
@@ -73,11 +83,33 @@ impl Connection {
         let login = settings.login();
         let replies = connection.exchange(&Pipeline::of(login.commands())).await;
         ConnectionState::finish_login(&login, replies)?;
-        Ok(connection)
+        let mut query = IdentityQuery::default();
+        loop {
+            let reply = within(connection.timeout, connection.call_raw(&query.command())).await;
+            match query.on_reply(&reply.map_err(|error| Error::unreachable(address, &error))?) {
+                IdentityStep::Done(identity) => return Ok((connection, identity)),
+                IdentityStep::Ask(next) => query = next,
+                IdentityStep::Refused(why) => return Err(error_from_reply(&why)),
+            }
+        }
     }
 
-    pub(super) fn is_reusable(&self) -> bool {
-        self.state.is_reusable() && is_idle_and_open(&self.stream)
+    /// The encoded reply to one command.
+    async fn call_raw(&mut self, command: &Commands) -> io::Result<Vec<u8>> {
+        self.stream.write_all(&command.bytes).await?;
+        self.stream.flush().await?;
+        let mut session = Session::default();
+        while !session.has_replies(1).map_err(io::Error::other)? {
+            match self.stream.read(session.read_buffer()).await? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                bytes => session.received(bytes),
+            }
+        }
+        Ok(std::mem::take(session.input()))
+    }
+
+    pub(super) fn is_reusable(&self, cluster: ClusterId) -> bool {
+        self.state.cluster == cluster && self.state.is_reusable() && is_idle_and_open(&self.stream)
     }
 
     pub(super) async fn select(&mut self, database: Database) -> Result<(), Error> {

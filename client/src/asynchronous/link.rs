@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::ClusterId;
 use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio::task::JoinHandle;
 
@@ -35,7 +36,7 @@ pub(super) struct Link {
 struct Shared {
     address: String,
     queue: Mutex<Queue>,
-    handshake: SetOnce<Result<(), Error>>,
+    handshake: SetOnce<Result<ClusterId, Error>>,
     /// Set while `queue` is locked, so that no call is queued afterwards.
     failure: OnceLock<Error>,
     /// Wakes the caller that holds `admission`.
@@ -78,11 +79,12 @@ impl Link {
     }
 
     pub(super) async fn wait_for_handshake(&self) -> Result<(), Error> {
-        self.shared.handshake.wait().await.clone()
+        self.shared.handshake.wait().await.clone().map(drop)
     }
 
-    pub(super) fn was_accepted(&self) -> bool {
-        self.shared.handshake.get().is_some_and(Result::is_ok)
+    /// The cluster to which the link was admitted; `None` unless its handshake has succeeded.
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
+        self.shared.handshake.get()?.as_ref().ok().copied()
     }
 
     pub(super) fn failure(&self) -> Option<&Error> {

@@ -51,7 +51,7 @@ impl Pool {
     fn take_idle(&self, cluster: &Cluster) -> Option<Connection> {
         loop {
             let connection = lock(&self.idle).pop()?;
-            if connection.is_reusable() {
+            if connection.is_reusable(cluster.settings.guard.cluster()) {
                 return Some(connection);
             }
             lock(&self.idle).retain(|other| other.address() != connection.address());

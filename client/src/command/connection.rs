@@ -1,13 +1,16 @@
 //! A blocking RESP connection: a `ConnectionState` over a stream.
 
-use std::io::{self, Write};
+use std::io::{self, Read as _, Write};
 use std::net::Shutdown;
 use std::time::Duration;
 
+use piccolo_resp::client::{IdentityQuery, Session};
 use piccolo_schema::database::Database;
+use piccolo_schema::identity::Identity;
+use piccolo_schema::ids::ClusterId;
 
 use super::{ConnectionState, Pipeline, Replies, Value};
-use crate::error::Error;
+use crate::error::{Error, error_from_reply};
 use crate::settings::Settings;
 use crate::transport::{Stream, is_idle_and_open, read_with_timeout, socket};
 
@@ -76,8 +79,15 @@ impl Connection {
         self.state.finish_receive(value)
     }
 
-    /// Connects and logs in.
+    /// Connects to a node of the client's cluster, and logs in.
     pub(crate) fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
+        let (mut connection, cluster) =
+            settings.admit(address, Self::handshake(address, settings))?;
+        connection.state.cluster = cluster;
+        Ok(connection)
+    }
+
+    fn handshake(address: &str, settings: &Settings) -> Result<(Self, Identity), Error> {
         let stream =
             settings.connect(address).map_err(|error| Error::unreachable(address, &error))?;
         let mut connection = Self {
@@ -88,15 +98,25 @@ impl Connection {
         let login = settings.login();
         let replies = connection.exchange(&Pipeline::of(login.commands()));
         ConnectionState::finish_login(&login, replies)?;
-        Ok(connection)
+        let stream = &mut connection.stream;
+        let identity = IdentityQuery::default().run(|query| {
+            stream.write_all(&query.bytes).and_then(|()| stream.flush())?;
+            Session::default().receive(|buffer| stream.read(buffer)).map(<[u8]>::to_vec)
+        });
+        let identity = identity.map_err(|error| Error::unreachable(address, &error))?;
+        Ok((connection, identity.map_err(|why| error_from_reply(&why))?))
+    }
+
+    pub(crate) fn cluster(&self) -> ClusterId {
+        self.state.cluster
     }
 
     pub(crate) fn into_stream(self) -> Stream {
         self.stream
     }
 
-    pub(crate) fn is_reusable(&mut self) -> bool {
-        self.state.is_reusable() && is_idle_and_open(&mut self.stream)
+    pub(crate) fn is_reusable(&mut self, cluster: ClusterId) -> bool {
+        self.cluster() == cluster && self.state.is_reusable() && is_idle_and_open(&mut self.stream)
     }
 
     pub(crate) fn select(&mut self, database: Database) -> Result<(), Error> {

@@ -4,6 +4,7 @@ use std::io;
 
 use piccolo_resp::client::{Cause, Commands, Handshake, ServerError, Session};
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::ClusterId;
 
 use super::value::Decoder;
 use super::{Pipeline, Value};
@@ -15,6 +16,8 @@ pub(crate) type Replies = Vec<Result<Value, Error>>;
 #[derive(Default)]
 pub(crate) struct ConnectionState {
     address: String,
+    /// The cluster to which the connection was admitted.
+    pub(crate) cluster: ClusterId,
     /// Only a shared connection relies on this, and there the caller cannot send `SELECT`.
     database: Database,
     session: Session,

@@ -1,10 +1,10 @@
 //! A blocking RESP connection.
 
-use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
 
 use piccolo_resp::client::{Incoming, Session, encode};
+use piccolo_schema::ids::ClusterId;
 
 use crate::command;
 use crate::error::{Error, error_from_reply};
@@ -15,6 +15,7 @@ use crate::transport::{Stream, is_idle_and_open, read_with_timeout};
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) address: String,
+    pub(super) cluster: ClusterId,
     stream: Stream,
     reply_timeout: Duration,
     session: Session,
@@ -23,9 +24,11 @@ pub(super) struct Connection {
 impl Connection {
     /// Connects, authenticates, and names the connection.
     pub(super) fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
+        let connection = command::Connection::open(address, settings)?;
         Ok(Self {
             address: address.to_owned(),
-            stream: command::Connection::open(address, settings)?.into_stream(),
+            cluster: connection.cluster(),
+            stream: connection.into_stream(),
             reply_timeout: settings.options.timeout,
             session: Session::default(),
         })
@@ -99,25 +102,19 @@ impl Connection {
     }
 }
 
-/// Calls `attempt` with one address after another until it succeeds, and records that address in
-/// `last_address`. The previous `last_address` is tried last. Fails with the last error.
-pub(super) fn try_each_address<T>(
-    addresses: &[String],
+/// Opens a connection to one address after another until `set_up` succeeds, and records that
+/// address in `last_address`. The previous one is tried last. Fails with the last error.
+pub(super) fn connect_to_any(
+    mut addresses: Vec<String>,
     last_address: &mut String,
-    mut attempt: impl FnMut(&str) -> Result<T, Error>,
-) -> Result<T, Error> {
-    let mut addresses: Vec<&String> = addresses.iter().collect();
-    addresses.sort_by_key(|address| *address == last_address);
-    let mut tried = BTreeSet::new();
-    let mut last_error = Error::no_address();
-    for address in addresses.into_iter().filter(|address| tried.insert(*address)) {
-        match attempt(address) {
-            Ok(done) => {
-                last_address.clone_from(address);
-                return Ok(done);
-            }
-            Err(error) => last_error = error,
-        }
-    }
-    Err(last_error)
+    settings: &Settings,
+    set_up: impl Fn(&mut Connection) -> Result<(), Error>,
+) -> Result<Connection, Error> {
+    addresses.sort_by_key(|address| address == last_address);
+    let connection = settings.try_each_address(addresses, |address| {
+        let mut connection = Connection::open(address, settings)?;
+        set_up(&mut connection).map(|()| connection)
+    })?;
+    last_address.clone_from(&connection.address);
+    Ok(connection)
 }

@@ -1,6 +1,6 @@
 //! Publishes messages, each at most once.
 
-use super::connection::{Connection, try_each_address};
+use super::connection::{Connection, connect_to_any};
 use super::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, check_length};
 use crate::error::Error;
 use crate::settings::Settings;
@@ -25,12 +25,11 @@ impl Publisher {
     ) -> Result<u64, Error> {
         check_length("a channel name", channel, NAME_BYTES_MAX)?;
         check_length("a message", payload, MESSAGE_BYTES_MAX)?;
-        self.connection.take_if(|connection| !connection.is_idle_and_open());
+        let cluster = settings.guard.cluster();
+        self.connection.take_if(|it| it.cluster != cluster || !it.is_idle_and_open());
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => try_each_address(&addresses(), &mut self.last_address, |address| {
-                Connection::open(address, settings)
-            })?,
+            None => connect_to_any(addresses(), &mut self.last_address, settings, |_| Ok(()))?,
         };
         // After an error reply the connection is dropped too, since its node may be partitioned.
         let receivers = connection

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use super::connection::{Connection, try_each_address};
+use super::connection::{Connection, connect_to_any};
 use super::topic::Topic;
 use super::{Incoming, NAME_BYTES_MAX, PATTERN_BYTES_MAX, check_length};
 use crate::client::Client;
@@ -63,8 +63,6 @@ pub struct Message {
 pub struct Subscription {
     topics: Vec<Topic>,
     settings: Settings,
-    /// The nodes to try when connecting.
-    addresses: Vec<String>,
     /// The node of the current or last connection.
     last_address: String,
     /// `None` after a failure, until the topics are subscribed again.
@@ -91,13 +89,12 @@ impl Subscription {
         let mut subscription = Self {
             topics: topics.to_vec(),
             settings,
-            addresses,
             last_address: String::new(),
             connection: None,
             received_at: now(),
             pinged_at: None,
         };
-        subscription.connect()?;
+        subscription.connect(addresses)?;
         Ok(subscription)
     }
 
@@ -122,14 +119,21 @@ impl Subscription {
     /// The connection has failed, and no node accepts the subscription. The next call tries again.
     pub fn wait_for(&mut self, limit: Duration) -> Result<Option<Notice>, Error> {
         if let Some(mut connection) = self.connection.take()
+            && self.is_in_cluster(&connection)
             && let Ok(message) = self.receive_message(&mut connection, limit)
         {
             self.connection = Some(connection);
             return Ok(message.map(Notice::Message));
         }
-        self.connect()?;
-        self.add_members_to_addresses();
+        self.connect(self.settings.guard.addresses_after(Vec::new()))?;
+        // Learns of new members, since a subscription may outlive all nodes that it began with.
+        drop(Client::open(vec![self.last_address.clone()], self.settings.clone()));
         Ok(Some(Notice::Reset))
+    }
+
+    /// A connection to a node that had no cluster yet stays, since its address is a seed.
+    fn is_in_cluster(&self, connection: &Connection) -> bool {
+        !connection.cluster.is_some() || connection.cluster == self.settings.guard.cluster()
     }
 
     /// The next message within `limit`. Fails if the connection breaks or the node stays silent.
@@ -174,32 +178,19 @@ impl Subscription {
     }
 
     /// Subscribes on the first node that confirms all topics.
-    fn connect(&mut self) -> Result<(), Error> {
-        let connection = try_each_address(&self.addresses, &mut self.last_address, |address| {
-            let mut connection = Connection::open(address, &self.settings)?;
-            for topics in self.topics.chunks(UNCONFIRMED_TOPICS_MAX) {
-                connection.send(topics.iter().map(Topic::subscribe_command))?;
-                for _ in topics {
-                    connection.reply()??;
+    fn connect(&mut self, addresses: Vec<String>) -> Result<(), Error> {
+        let connection =
+            connect_to_any(addresses, &mut self.last_address, &self.settings, |connection| {
+                for topics in self.topics.chunks(UNCONFIRMED_TOPICS_MAX) {
+                    connection.send(topics.iter().map(Topic::subscribe_command))?;
+                    for _ in topics {
+                        connection.reply()??;
+                    }
                 }
-            }
-            Ok(connection)
-        })?;
+                Ok(())
+            })?;
         (self.connection, self.received_at, self.pinged_at) = (Some(connection), now(), None);
         Ok(())
-    }
-
-    /// Learns of new members, since a subscription may outlive all nodes that it began with.
-    fn add_members_to_addresses(&mut self) {
-        let Ok(client) = Client::open(vec![self.last_address.clone()], self.settings.clone())
-        else {
-            return;
-        };
-        let members = client.ring().nodes().iter().map(|node| node.client.clone());
-        let mut addresses: Vec<String> = members.collect();
-        self.addresses.retain(|known| !addresses.contains(known));
-        addresses.append(&mut self.addresses);
-        self.addresses = addresses;
     }
 }
 

@@ -97,6 +97,7 @@ impl Watch {
             thread::sleep(ROUND);
             limit = limit.saturating_sub(ROUND);
             self.receive();
+            self.watcher.guard.review();
             self.watcher.end_round();
             self.send();
         }

@@ -2,8 +2,9 @@
 
 use piccolo_schema::features::WATCHING;
 use piccolo_schema::framing::frame_bytes;
-use piccolo_schema::ids::NodeId;
-use piccolo_schema::kv::{self, Item, Malformed, Reason};
+use piccolo_schema::identity::{Identity, Mismatch};
+use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::kv::{self, Item, Reason};
 use piccolo_schema::watch::Poll;
 use piccolo_schema::watch::reply::PollReply;
 
@@ -13,11 +14,22 @@ use crate::greeting::{Greeting, is_named_user, require_users};
 /// The number of rounds within which a healthy node replies.
 const SILENT_ROUNDS_UNTIL_LAGGING: u32 = 5;
 
+/// Why a connection cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SourceError {
+    #[error(transparent)]
+    Broken(#[from] Broken),
+    #[error("it {0}")]
+    Foreign(#[from] Mismatch),
+}
+
 /// A watch's connection to one node, without I/O: its buffers, and how far its changes are read.
 #[derive(Default)]
 pub(super) struct PolledNode {
     pub(super) outbox: Vec<u8>,
     pub(super) inbox: Vec<u8>,
+    /// The cluster to which the node was admitted, once it has sent its welcome.
+    pub(super) cluster: Option<ClusterId>,
     /// The node's id, once it has replied to a poll.
     pub(super) node: Option<NodeId>,
     /// The id and address of each member, as this node last reported them.
@@ -68,19 +80,27 @@ impl PolledNode {
     }
 
     /// Takes the next poll reply out of the inbox and records its cursor; `None` if no whole reply
-    /// is there. Also consumes the handshake reply, which makes the first poll due.
-    pub(super) fn next_reply(&mut self) -> Result<Option<PollReply>, Broken> {
+    /// is there. Also consumes the handshake reply, which makes the first poll due if `admit`
+    /// accepts the node.
+    pub(super) fn next_reply(
+        &mut self,
+        admit: impl Fn(&Identity) -> Result<ClusterId, Mismatch>,
+    ) -> Result<Option<PollReply>, SourceError> {
         if self.inbox.starts_with(b"-") {
-            return parse_resp_refusal(&self.inbox).map_or(Ok(None), Err);
+            return parse_resp_refusal(&self.inbox).map_or(Ok(None), |refusal| Err(refusal.into()));
         }
-        while let Some(bytes) = frame_bytes(&self.inbox).map_err(Malformed::from)?
+        while let Some(bytes) =
+            frame_bytes(&self.inbox).map_err(|error| Broken::Malformed(error.into()))?
             && bytes <= self.inbox.len()
         {
             let rest = self.inbox.split_off(bytes);
             let frame = std::mem::replace(&mut self.inbox, rest);
-            if let Some(reply) = PollReply::read(&frame)? {
+            if let Some(reply) = PollReply::read(&frame).map_err(Broken::from)? {
                 self.record_reply(&reply);
                 return Ok(Some(reply));
+            }
+            if let Some(identity) = read_identity(&frame)? {
+                self.cluster = Some(admit(&identity)?);
             }
             check_handshake_reply(&frame, self.has_named_user)?;
             self.is_poll_due = true;
@@ -102,6 +122,17 @@ impl PolledNode {
         self.replied_shard_count = self.replied_shard_count.saturating_add(1);
         self.is_poll_due = self.replied_shard_count == reply.shards;
     }
+}
+
+/// `None` unless the frame is a welcome.
+fn read_identity(frame: &[u8]) -> Result<Option<Identity>, Broken> {
+    let (mut cluster, cluster_name) = (None, kv::read_welcome_cluster_name(frame)?);
+    kv::read(frame, |item| {
+        if let Item::Welcome(welcome) = item {
+            cluster = Some(welcome.cluster);
+        }
+    })?;
+    Ok(cluster.map(|cluster| Identity::Node { cluster, cluster_name }))
 }
 
 /// Accepts only a welcome from a node that can be watched and has joined a cluster.

@@ -5,17 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::kv::Reason;
 use piccolo_schema::watch::Poll;
 use piccolo_schema::watch::reply::PollReply;
 
 use super::notice::Notice;
 use super::order::ReorderBuffer;
-use super::source::PolledNode;
+use super::source::{PolledNode, SourceError};
 use crate::conversation::Broken;
 use crate::error::Error;
 use crate::greeting::Greeting;
+use crate::guard::ClusterGuard;
 
 /// Time between two polls of a node.
 pub const ROUND: Duration = Duration::from_millis(10);
@@ -39,6 +40,9 @@ pub struct Watcher {
     /// The template of each node's first poll: the watched database and key prefix.
     poll: Poll,
     seeds: Vec<String>,
+    pub(super) guard: ClusterGuard,
+    /// The cluster that `members` describes.
+    cluster: ClusterId,
     polled_nodes_by_address: BTreeMap<String, PolledNode>,
     /// The addresses that have failed, each with the rounds left until its next retry.
     retry_rounds_left_by_address: BTreeMap<String, u32>,
@@ -49,6 +53,8 @@ pub struct Watcher {
     reorder_buffer: ReorderBuffer,
     /// The last connection error.
     last_error: String,
+    /// The last refusal that would have failed the watch, if no other address had been left.
+    last_refusal: Option<Error>,
     /// Why the whole watch has failed. It is returned once the queued notices are taken.
     fatal_error: Option<Error>,
 }
@@ -81,16 +87,27 @@ impl Watcher {
             greeting,
             poll: Poll { database, prefix: prefix.to_vec(), ..Poll::default() },
             seeds: seeds.to_vec(),
+            guard: ClusterGuard::new(seeds.to_vec(), None),
+            cluster: ClusterId::NONE,
             polled_nodes_by_address: BTreeMap::new(),
             retry_rounds_left_by_address: BTreeMap::new(),
             members: BTreeMap::new(),
             are_members_stale: false,
             reorder_buffer: ReorderBuffer::new(database),
             last_error: "no address was given".to_owned(),
+            last_refusal: None,
             fatal_error: None,
         };
         watcher.start_polling_addresses(seeds.to_vec());
         watcher
+    }
+
+    /// Watches the cluster of the client that owns `guard`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn guarded_by(mut self, guard: ClusterGuard) -> Self {
+        self.start_polling_addresses(guard.addresses_after(Vec::new()));
+        Self { guard, ..self }
     }
 
     /// Each address that needs a connection, with the bytes to send on it. The caller removes the
@@ -108,12 +125,13 @@ impl Watcher {
         source.poll_rounds_without_input = 0;
         while let Some(source) = self.polled_nodes_by_address.get_mut(address) {
             let is_new = source.node.is_none();
-            match source.next_reply() {
+            match source.next_reply(|identity| self.guard.admit(address, identity)) {
                 Ok(None) => return,
                 Ok(Some(reply))
                     if is_new && !self.accept_polled_node_if_valid(address, reply.node) => {}
                 Ok(Some(reply)) => self.apply_reply(reply),
-                Err(broken) => self.on_connection_error(address, broken),
+                Err(SourceError::Broken(broken)) => self.on_connection_error(address, broken),
+                Err(foreign) => self.disconnect(address, &foreign.to_string()),
             }
         }
     }
@@ -121,16 +139,16 @@ impl Watcher {
     /// Reports that the connection to `address` failed or was closed. The address is not tried
     /// again for 10 rounds.
     pub fn lost(&mut self, address: &str, why: &str) {
-        if self.polled_nodes_by_address.remove(address).is_some() {
-            self.retry_rounds_left_by_address.insert(address.to_owned(), RETRY_DELAY_ROUNDS);
-            self.are_members_stale = true;
-            self.last_error = format!("{address}: {why}");
+        if self.polled_nodes_by_address.contains_key(address) {
+            self.guard.record_failure(address, None);
+            self.disconnect(address, why);
         }
     }
 
     /// Lets one [`ROUND`] pass: queues the polls that are due, drops a silent connection, updates
     /// the members and reconnects to them, and advances the timers that lead to `Ready` or `Reset`.
     pub fn end_round(&mut self) {
+        self.enter_cluster(self.guard.cluster());
         self.polled_nodes_by_address.values_mut().for_each(PolledNode::tick_and_poll_if_due);
         let hung = self
             .polled_nodes_by_address
@@ -165,6 +183,24 @@ impl Watcher {
         }
     }
 
+    fn disconnect(&mut self, address: &str, why: &str) {
+        self.polled_nodes_by_address.remove(address);
+        self.retry_rounds_left_by_address.insert(address.to_owned(), RETRY_DELAY_ROUNDS);
+        self.are_members_stale = true;
+        self.last_error = format!("{address}: {why}");
+    }
+
+    /// Forgets the nodes of a cluster that `cluster` has replaced.
+    fn enter_cluster(&mut self, cluster: ClusterId) {
+        let old = std::mem::replace(&mut self.cluster, cluster);
+        if old != cluster && old.is_some() {
+            self.polled_nodes_by_address.retain(|_, source| source.cluster != Some(old));
+            self.retry_rounds_left_by_address.clear();
+            self.members.clear();
+            self.start_polling_addresses(self.guard.addresses_after(Vec::new()));
+        }
+    }
+
     /// Adds a polled node, with its hello queued, for each address that has none and is not waiting
     /// for a retry.
     fn start_polling_addresses(&mut self, addresses: Vec<String>) {
@@ -195,7 +231,7 @@ impl Watcher {
         let (responding_nodes, is_member) =
             (self.responding_nodes(), self.members.contains_key(&node));
         if responding_nodes.contains(&node) || !is_member && !responding_nodes.is_empty() {
-            self.lost(address, "a different node has this address");
+            self.disconnect(address, "a different node has this address");
             return false;
         }
         if !is_member {
@@ -212,15 +248,31 @@ impl Watcher {
     /// any.
     fn apply_reply(&mut self, reply: PollReply) {
         self.are_members_stale |= !reply.members.is_empty();
+        self.guard.record_watch_reply(reply.members.into_iter().map(|(_, at)| at).collect());
         reply.steps.into_iter().for_each(|step| self.reorder_buffer.receive(step));
     }
 
     /// Drops the connection, to retry later. An `Unauthorised` or `Malformed` refusal fails the
-    /// whole watch.
+    /// whole watch, unless it may come from another cluster while this one answers.
     fn on_connection_error(&mut self, address: &str, broken: Broken) {
-        self.lost(address, &broken.to_string());
-        if let Broken::Refused { reason: Reason::Unauthorised | Reason::Malformed, .. } = broken {
-            self.fatal_error.get_or_insert(Error::from_connection_error(address, broken));
+        let refusal = if let Broken::Refused { reason, .. } = broken { Some(reason) } else { None };
+        let source = self.polled_nodes_by_address.get(address);
+        let is_admitted = source.is_some_and(|source| source.cluster.is_some());
+        self.guard.record_failure(address, refusal);
+        self.disconnect(address, &broken.to_string());
+        // Before the first reply, the other addresses have yet to show whether they refuse too.
+        let has_others = if self.members.is_empty() {
+            !self.polled_nodes_by_address.is_empty()
+        } else {
+            !self.responding_nodes().is_empty()
+        };
+        if matches!(refusal, Some(Reason::Unauthorised | Reason::Malformed)) {
+            let error = Error::from_connection_error(address, broken);
+            if is_admitted || !has_others {
+                self.fatal_error.get_or_insert(error);
+            } else {
+                self.last_refusal = Some(error);
+            }
         }
     }
 
@@ -243,13 +295,17 @@ impl Watcher {
     fn connect_to_members(&mut self) -> bool {
         if self.members.is_empty() {
             if self.polled_nodes_by_address.is_empty() {
-                self.fatal_error
-                    .get_or_insert(Error::Unreachable { detail: self.last_error.clone() });
+                let unreachable = Error::Unreachable { detail: self.last_error.clone() };
+                self.fatal_error.get_or_insert(self.last_refusal.take().unwrap_or(unreachable));
             }
             return false;
         }
         let responding_nodes = self.responding_nodes();
-        let mut missing = if responding_nodes.is_empty() { self.seeds.clone() } else { Vec::new() };
+        let mut missing = if responding_nodes.is_empty() {
+            self.guard.addresses_after(self.seeds.clone())
+        } else {
+            Vec::new()
+        };
         for (node, Member { address, unreachable_rounds }) in &mut self.members {
             *unreachable_rounds =
                 if responding_nodes.contains(node) { 0 } else { *unreachable_rounds + 1 };
@@ -268,7 +324,6 @@ impl Watcher {
 #[cfg(test)]
 mod tests {
     use piccolo_schema::features::DATABASES;
-    use piccolo_schema::ids::ClusterId;
     use piccolo_schema::kv::{Welcome, write_welcome};
 
     use super::*;

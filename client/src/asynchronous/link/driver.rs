@@ -7,6 +7,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use piccolo_schema::identity::Identity;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -24,7 +25,7 @@ pub(super) fn spawn(shared: Arc<Shared>, settings: Settings) -> JoinHandle<()> {
     let guard = FailOnDrop(shared);
     tokio::spawn(async move {
         let Err(error) = run(&guard.0, &settings).await;
-        guard.0.fail(error.into_error(&guard.0.address));
+        guard.0.fail(error);
         drop(guard);
     })
 }
@@ -39,18 +40,40 @@ impl Drop for FailOnDrop {
     }
 }
 
-async fn run(shared: &Shared, settings: &Settings) -> Result<Infallible, LinkError> {
+async fn run(shared: &Shared, settings: &Settings) -> Result<Infallible, Error> {
+    let into_error = |error: LinkError| error.into_error(&shared.address);
+    let handshake = handshake(shared, settings).await.map_err(into_error);
+    let (mut driver, cluster) = settings.admit(&shared.address, handshake)?;
+    drop(shared.handshake.set(Ok(cluster)));
+    drive(&mut driver, settings, || None).await.map_err(into_error)
+}
+
+async fn handshake<'a>(
+    shared: &'a Shared,
+    settings: &Settings,
+) -> Result<(Driver<'a>, Identity), LinkError> {
     let stream = connect(&shared.address, settings).await?;
     let mut driver = Driver { shared, stream, buffer: vec![0; READ_BUFFER_BYTES], is_idle: false };
+    let identity =
+        drive(&mut driver, settings, || lock(&shared.queue).conversation.identity()).await?;
+    Ok((driver, identity))
+}
+
+/// Moves bytes until there is a `result`, which is looked for whenever all is answered.
+async fn drive<T>(
+    driver: &mut Driver<'_>,
+    settings: &Settings,
+    result: impl Fn() -> Option<T>,
+) -> Result<T, LinkError> {
     let mut timer = pin!(sleep(settings.options.timeout));
     poll_fn(|cx| {
         let (has_received, has_sent) = (driver.receive(cx)?, driver.send(cx)?);
         if has_received || has_sent {
             timer.set(sleep(settings.options.timeout));
-            shared.room.notify_one();
+            driver.shared.room.notify_one();
         }
         if driver.is_idle {
-            return Poll::Pending;
+            return result().map_or(Poll::Pending, |result| Poll::Ready(Ok(result)));
         }
         ready!(timer.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::from(ErrorKind::TimedOut).into()))
@@ -80,12 +103,12 @@ impl Driver<'_> {
             }
             has_received = true;
             let Queue { conversation, callers, .. } = &mut *lock(&self.shared.queue);
-            conversation.received(input.filled(), |event| match event {
-                Event::Welcome => drop(self.shared.handshake.set(Ok(()))),
-                Event::Answer { answer, .. } if let Some(caller) = callers.pop_front() => {
+            conversation.received(input.filled(), |event| {
+                if let Event::Answer { answer, .. } = event
+                    && let Some(caller) = callers.pop_front()
+                {
                     drop(caller.result.send(Outcome::from_answer(answer)));
                 }
-                _ => {}
             })?;
             self.is_idle = callers.is_empty() && conversation.host().is_some();
         }
