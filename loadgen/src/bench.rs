@@ -42,6 +42,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Report, LoadgenError> {
     plan.check().map_err(LoadgenError::Usage)?;
     cpu::total_cpu_nanos(&plan.server_pids).map_err(LoadgenError::Usage)?;
     let address = plan.target.resolve().map_err(LoadgenError::Runtime)?;
+    let plan = &plan.with_guard(address);
     let slots = plan.load_slot_map(address).map_err(LoadgenError::Runtime)?;
     let run = Run { plan, slots, writer: plan.series.begin_run(plan.target.to_string())? };
     let measured = match &plan.workload.kind {

@@ -251,6 +251,7 @@ impl ClientFlags {
             user: user.or_else(|| self.user.clone()),
             password: password.or_else(|| self.password.clone()),
             authority,
+            guard: None,
             tls: self.tls.load(targets)?,
         })
     }

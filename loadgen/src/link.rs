@@ -6,9 +6,12 @@ use std::net::SocketAddr;
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use piccolo_client::ClusterGuard;
+use piccolo_client::kv::Reason;
+use piccolo_schema::identity::{Identity, Mismatch};
 
-use crate::protocol::{Answer, Protocol, ProtocolError, REPLY_BYTES_MAX};
-use crate::tls::{TlsSession, TlsSettings};
+use crate::protocol::{Answer, HandshakeSettings, Protocol, ProtocolError, REPLY_BYTES_MAX};
+use crate::tls::TlsSession;
 
 /// A connection that can reconnect. `F` is the context of a request, returned with its answer.
 #[derive(Debug)]
@@ -24,6 +27,8 @@ pub(crate) struct Link<P, F> {
     out: Vec<u8>,
     /// Bytes of `out` that are sent.
     out_sent_bytes: usize,
+    /// Present until the target's cluster has been checked.
+    pending_check: Option<PendingCheck>,
     /// The start of an incomplete reply.
     partial_reply: Vec<u8>,
     /// The context of each request without an answer, sent or still queued, oldest first.
@@ -32,11 +37,21 @@ pub(crate) struct Link<P, F> {
     push_context: Option<fn() -> F>,
 }
 
+#[derive(Debug)]
+struct PendingCheck {
+    guard: ClusterGuard,
+    /// The length of the handshake at the start of the output. The requests behind it wait.
+    handshake_bytes: usize,
+}
+
 /// Why a connection closed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
     #[error("{0}")]
     Socket(#[from] io::Error),
+    /// A query has failed although the target runs.
+    #[error("{0}")]
+    Query(io::Error),
     #[error("TLS: {}", piccolo_tls::explain(.0))]
     Tls(#[from] piccolo_tls::rustls::Error),
     #[error("closed by the target")]
@@ -45,6 +60,8 @@ pub(crate) enum LinkError {
     Protocol(#[from] ProtocolError),
     #[error("a reply is longer than {REPLY_BYTES_MAX} bytes, or has no request")]
     UnexpectedReply,
+    #[error("the server {0}")]
+    Foreign(#[from] Mismatch),
 }
 
 impl<P: Protocol, F> Link<P, F> {
@@ -58,6 +75,7 @@ impl<P: Protocol, F> Link<P, F> {
             is_connected: false,
             out: Vec::new(),
             out_sent_bytes: 0,
+            pending_check: None,
             partial_reply: Vec::new(),
             in_flight: VecDeque::new(),
             push_context: None,
@@ -65,26 +83,32 @@ impl<P: Protocol, F> Link<P, F> {
     }
 
     /// Starts connecting, and queues the handshake ahead of any requests. They are all sent once
-    /// the connection is established.
+    /// the connection is established and any guard has admitted it.
     pub(crate) fn connect(
         &mut self,
         registry: &Registry,
         token: Token,
-        tls: Option<&TlsSettings>,
+        setup: &HandshakeSettings,
     ) -> io::Result<()> {
-        self.tls = tls.map(|tls| TlsSession::new(tls, self.address)).transpose()?;
+        self.tls =
+            setup.tls.as_deref().map(|tls| TlsSession::new(tls, self.address)).transpose()?;
         let mut stream = TcpStream::connect(self.address)?;
         registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
         self.stream = Some(stream);
         let queued = std::mem::take(&mut self.out);
         self.protocol.write_handshake(&mut self.out);
+        let handshake_bytes = self.out.len();
+        self.pending_check =
+            setup.guard.clone().map(|guard| PendingCheck { guard, handshake_bytes });
         self.out.extend_from_slice(&queued);
         Ok(())
     }
 
     /// Whether the connection is established; false while it is still connecting.
     pub(crate) fn is_open(&self) -> bool {
-        self.is_connected && !self.tls.as_ref().is_some_and(TlsSession::is_handshaking)
+        self.is_connected
+            && self.pending_check.is_none()
+            && !self.tls.as_ref().is_some_and(TlsSession::is_handshaking)
     }
 
     /// Whether it is connected or connecting.
@@ -115,25 +139,36 @@ impl<P: Protocol, F> Link<P, F> {
         if !self.is_connected {
             return Ok(());
         }
-        self.protocol.flush_requests(&mut self.out);
+        let end = if let Some(PendingCheck { handshake_bytes, .. }) = &mut self.pending_check {
+            let requests = self.out.split_off(*handshake_bytes);
+            self.protocol.continue_handshake(&mut self.out);
+            *handshake_bytes = self.out.len();
+            self.out.extend_from_slice(&requests);
+            *handshake_bytes
+        } else {
+            self.protocol.flush_requests(&mut self.out);
+            self.out.len()
+        };
         let Some(stream) = &mut self.stream else { return Ok(()) };
         if let Some(tls) = &mut self.tls {
-            match tls.send(&self.out, &mut self.out_sent_bytes, stream) {
+            match tls.send(&self.out[..end], &mut self.out_sent_bytes, stream) {
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error.into()),
-                _ if self.out_sent_bytes < self.out.len() => return Ok(()),
+                _ if self.out_sent_bytes < end => return Ok(()),
                 _ => {}
             }
         }
-        while self.out_sent_bytes < self.out.len() {
-            match stream.write(&self.out[self.out_sent_bytes..]) {
+        while self.out_sent_bytes < end {
+            match stream.write(&self.out[self.out_sent_bytes..end]) {
                 Ok(bytes) => self.out_sent_bytes += bytes,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        self.out.clear();
-        self.out_sent_bytes = 0;
+        if self.pending_check.is_none() {
+            self.out.clear();
+            self.out_sent_bytes = 0;
+        }
         Ok(())
     }
 
@@ -214,6 +249,12 @@ impl<P: Protocol, F> Link<P, F> {
         if excess || input.len() - consumed > REPLY_BYTES_MAX {
             return Err(LinkError::UnexpectedReply);
         }
+        if let Some(PendingCheck { guard, .. }) = &self.pending_check
+            && let Some(identity) = self.protocol.identity()
+        {
+            admit(guard, self.address, &identity)?;
+            self.pending_check = None;
+        }
         Ok(consumed)
     }
 
@@ -241,9 +282,32 @@ impl LinkError {
         match self {
             Self::Protocol(fault) => fault.is_permanent(),
             Self::UnexpectedReply | Self::Tls(_) => true,
-            Self::Socket(_) | Self::Closed => false,
+            Self::Socket(_) | Self::Query(_) | Self::Closed | Self::Foreign(_) => false,
         }
     }
+
+    /// Tells `guard` what this error shows about the server at `address`.
+    pub(crate) fn report_to(&self, guard: &ClusterGuard, address: SocketAddr) {
+        let refusal = match self {
+            Self::Foreign(_) => return,
+            Self::Socket(_) | Self::Query(_) | Self::Closed => None,
+            _ if self.is_permanent() => Some(Reason::Unauthorised),
+            _ => Some(Reason::Busy),
+        };
+        guard.record_failure(&address.to_string(), refusal);
+    }
+}
+
+/// Checks a new connection before its first request. A node without a cluster is refused, since the
+/// connection would stay open while it joins any.
+pub(crate) fn admit(
+    guard: &ClusterGuard,
+    address: SocketAddr,
+    identity: &Identity,
+) -> Result<(), Mismatch> {
+    let cluster = guard.admit(&address.to_string(), identity)?;
+    let is_starting = matches!(identity, Identity::Node { .. }) && !cluster.is_some();
+    if is_starting { Err(Mismatch::NoCluster) } else { Ok(()) }
 }
 
 /// Minimum free buffer space for a read.

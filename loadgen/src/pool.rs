@@ -9,7 +9,7 @@ use mio::{Events, Poll, Registry, Token};
 
 use crate::clock::{MILLISECOND, SECOND};
 use crate::link::{Link, LinkError};
-use crate::protocol::{Answer, HandshakeSettings, Protocol};
+use crate::protocol::{Answer, HandshakeSettings, Protocol, ProtocolError};
 use crate::slot_map::SlotMap;
 
 /// The delay before a link reconnects, in nanoseconds.
@@ -83,7 +83,7 @@ impl<P: Protocol, F> LinkPool<P, F> {
 
     /// Starts connecting the link with this index, without waiting for the connection.
     pub(crate) fn connect(&mut self, link: usize) -> io::Result<()> {
-        self.links[link].connect(self.poll.registry(), Token(link), self.handshake.tls.as_deref())
+        self.links[link].connect(self.poll.registry(), Token(link), &self.handshake)
     }
 
     /// Flushes all links of `client`, and returns the first error.
@@ -110,6 +110,18 @@ impl<P: Protocol, F> LinkPool<P, F> {
         self.links[link].close(self.poll.registry(), &mut sink);
     }
 
+    /// Tells the guard of a link's error. Returns whether the error must end the run: a rejected
+    /// login does not if another cluster may have taken the address.
+    pub(crate) fn record_error(&self, link: usize, error: &LinkError) -> bool {
+        let Some(guard) = &self.handshake.guard else { return error.is_permanent() };
+        error.report_to(guard, self.links[link].address);
+        guard.review();
+        let may_be_foreign = guard.cluster().is_some()
+            && matches!(error, LinkError::Protocol(ProtocolError::HandshakeRejected(_)))
+            && self.links.iter().any(Link::is_open);
+        error.is_permanent() && !may_be_foreign
+    }
+
     /// Refreshes the slot map from a node other than `failed_node`, at most once per second. If no
     /// node answers, the old map stays. Blocks while it queries the nodes.
     pub(crate) fn refresh_slot_map(&mut self, failed_node: SocketAddr, now: u64) {
@@ -117,7 +129,10 @@ impl<P: Protocol, F> LinkPool<P, F> {
             return;
         }
         self.next_slot_map_refresh_at = now + SECOND;
-        let nodes = self.slots.nodes().to_vec();
+        let mut nodes = self.slots.nodes().to_vec();
+        let known = self.handshake.guard.iter().flat_map(|it| it.addresses_after(Vec::new()));
+        let known = known.filter_map(|address| address.parse().ok());
+        nodes.extend(known.filter(|address| !self.slots.nodes().contains(address)));
         for other in nodes.into_iter().filter(|node| *node != failed_node) {
             if self.slots.refresh(other, &self.handshake).is_ok() {
                 break;

@@ -6,12 +6,16 @@ mod resp;
 
 use std::sync::Arc;
 
+use piccolo_client::ClusterGuard;
+use piccolo_schema::identity::Identity;
+
 use crate::tls::TlsSettings;
 
 pub(crate) use http::Http;
 pub(crate) use native::NativeProtocol;
 pub(crate) use resp::{
-    NestedResp, Resp, bulk_items, encode_command, handshake, write_bulk_string, write_length_line,
+    NestedResp, Resp, bulk_items, encode_command, handshake, handshake_error, write_bulk_string,
+    write_length_line,
 };
 
 /// A request on one key.
@@ -106,6 +110,8 @@ pub(crate) struct HandshakeSettings {
     pub(crate) database: u32,
     /// The target's `host:port`, for the `Host` header of HTTP.
     pub(crate) authority: String,
+    /// With a guard, a connection sends no request before its cluster has been checked.
+    pub(crate) guard: Option<ClusterGuard>,
 }
 
 /// The client side of a protocol on one connection. The caller owns the I/O buffers.
@@ -114,6 +120,14 @@ pub(crate) trait Protocol {
 
     /// Writes the handshake, which precedes the first request.
     fn write_handshake(&mut self, _out: &mut Vec<u8>) {}
+
+    /// Writes what the replies to the handshake have made necessary.
+    fn continue_handshake(&mut self, _out: &mut Vec<u8>) {}
+
+    /// What the target has said about its cluster, once the handshake of a guarded link has ended.
+    fn identity(&self) -> Option<Identity> {
+        Some(Identity::Unknown)
+    }
 
     /// Appends one request to `out`, or buffers it until [`Self::flush_requests`].
     fn encode(&mut self, request: &Request<'_>, out: &mut Vec<u8>);

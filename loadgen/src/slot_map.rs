@@ -1,6 +1,6 @@
 //! The slot map: the leader of each slot, learned from CLUSTER SLOTS and MOVED.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
@@ -49,8 +49,13 @@ impl SlotMap {
         setup: &HandshakeSettings,
     ) -> Result<(), String> {
         let reply = query::call(address, setup, &[b"CLUSTER", b"SLOTS"], QUERY_TIMEOUT)?;
-        self.apply_cluster_slots_reply(&reply, address)
-            .map_err(|error| format!("CLUSTER SLOTS of {address}: {error}"))
+        let outcome = self.apply_cluster_slots_reply(&reply, address);
+        if let Some(guard) = &setup.guard {
+            let leaders: BTreeSet<_> = self.leader_index_by_slot.iter().collect();
+            let leaders = leaders.into_iter().filter_map(|it| self.nodes.get(usize::from(*it)));
+            guard.set_members(leaders.map(ToString::to_string));
+        }
+        outcome.map_err(|error| format!("CLUSTER SLOTS of {address}: {error}"))
     }
 
     pub(crate) fn nodes(&self) -> &[SocketAddr] {
@@ -159,7 +164,7 @@ fn announced_ip(metadata: &[u8]) -> Option<IpAddr> {
 }
 
 /// How long a node may take to answer.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

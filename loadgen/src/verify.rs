@@ -14,9 +14,11 @@ mod worker;
 mod workload;
 
 use std::io::Write;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use piccolo_client::ClusterGuard;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
@@ -26,7 +28,8 @@ use crate::clock;
 use crate::error::LoadgenError;
 use crate::html::Subject;
 use crate::protocol::HandshakeSettings;
-use crate::slot_map::SlotMap;
+use crate::query;
+use crate::slot_map::{QUERY_TIMEOUT, SlotMap};
 use crate::target::{ProtocolKind, Target};
 use stamp::VALUE_BYTES_MIN;
 use verdict::{ModelKind, Verdict};
@@ -100,9 +103,10 @@ const KEY_CLIENT_PAIRS_MAX: u64 = 64 << 20;
 
 /// Builds the plan of all workers together. Also resolves the targets, fetches a cluster's slot
 /// map, installs the signal handlers, and starts the clock of the write phase.
-fn build_plan(flags: &VerifyFlags, handshake: HandshakeSettings) -> Result<Plan, String> {
+fn build_plan(flags: &VerifyFlags, mut handshake: HandshakeSettings) -> Result<Plan, String> {
     let target = &flags.targets[0];
     let addresses = flags.targets.iter().map(Target::resolve).collect::<Result<Vec<_>, _>>()?;
+    handshake.guard = guard_for(target.protocol, &addresses, &handshake);
     let routes_by_slot = target.protocol == ProtocolKind::RespCluster;
     let slots = if routes_by_slot {
         let mut fetched = addresses.iter().map(|address| SlotMap::query(*address, &handshake));
@@ -130,6 +134,22 @@ fn build_plan(flags: &VerifyFlags, handshake: HandshakeSettings) -> Result<Plan,
         answer_timeout_nanos: flags.timeout.0,
         read_back_timeout_nanos: READ_BACK_TIMEOUT_NANOS,
     })
+}
+
+/// Another cluster's answers would look like lost writes. A gateway checks its nodes itself.
+fn guard_for(
+    protocol: ProtocolKind,
+    addresses: &[SocketAddr],
+    handshake: &HandshakeSettings,
+) -> Option<ClusterGuard> {
+    let hides_cluster = |address: &_| query::hides_cluster(*address, handshake, QUERY_TIMEOUT);
+    if protocol == ProtocolKind::Http || protocol.is_resp() && addresses.iter().all(hides_cluster) {
+        return None;
+    }
+    let addresses: Vec<_> = addresses.iter().map(ToString::to_string).collect();
+    let guard = ClusterGuard::never_following(addresses.clone());
+    guard.set_members(addresses);
+    Some(guard)
 }
 
 /// A flag that SIGINT and SIGTERM set. Writing then stops, and the read-back runs as usual. A

@@ -192,7 +192,7 @@ impl LinkEventHandler for Consumers<'_> {
             return Err(mistake);
         }
         let (address, now) = (self.pool.links[link].address, clock::monotonic_nanos());
-        self.tally.record_disconnect(address, error)?;
+        self.tally.record_disconnect(address, error, self.pool.record_error(link, error))?;
         self.reconnect_at(link, now + RECONNECT_DELAY_NANOS);
         if self.plan.target.protocol == ProtocolKind::RespCluster {
             self.pool.refresh_slot_map(address, now);

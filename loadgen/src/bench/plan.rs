@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_client::{UNANSWERED_BYTES_MAX, UNANSWERED_MAX};
+use piccolo_client::{ClusterGuard, UNANSWERED_BYTES_MAX, UNANSWERED_MAX};
 
 use crate::clock::SECOND;
 use crate::keys::{KEY_DIGITS_DEFAULT, KeyDistribution, KeyFormatter};
@@ -11,7 +11,7 @@ use crate::mix::Op;
 use crate::protocol::HandshakeSettings;
 use crate::query;
 use crate::series::SeriesOutput;
-use crate::slot_map::SlotMap;
+use crate::slot_map::{QUERY_TIMEOUT, SlotMap};
 use crate::target::{ProtocolKind, Target};
 use crate::values::ValueSizeRange;
 use crate::workload::{TIMESTAMP_BYTES, Workload, WorkloadKind};
@@ -138,6 +138,17 @@ impl Plan {
     /// Sends one command before the run, and returns its undecoded reply.
     pub(crate) fn query(&self, node: SocketAddr, args: &[&[u8]]) -> Result<Vec<u8>, String> {
         query::call(node, &self.handshake, args, Duration::from_nanos(self.answer_timeout_nanos))
+    }
+
+    /// Keeps a run that discovers addresses in the cluster at `address`, or in its replacement.
+    pub(crate) fn with_guard(&self, address: SocketAddr) -> Self {
+        let mut plan = self.clone();
+        if self.target.protocol == ProtocolKind::RespCluster
+            && !query::hides_cluster(address, &self.handshake, QUERY_TIMEOUT)
+        {
+            plan.handshake.guard = Some(ClusterGuard::new(vec![address.to_string()], None));
+        }
+        plan
     }
 
     /// The slot map. Only a cluster target is queried for it.

@@ -187,16 +187,17 @@ impl Tally {
         }
     }
 
-    /// Counts a broken connection. Fails if reconnecting cannot help.
+    /// Counts a broken connection. Fails if it `is_fatal`.
     pub(super) fn record_disconnect(
         &mut self,
         address: SocketAddr,
         error: &LinkError,
+        is_fatal: bool,
     ) -> Result<(), String> {
         let text = format!("{address}: {error}");
         self.errors.disconnects += 1;
         self.keep_first_error(&text);
-        if error.is_permanent() { Err(text) } else { Ok(()) }
+        if is_fatal { Err(text) } else { Ok(()) }
     }
 
     /// Records a request that timed out at `now`. Its age counts as its latency, since omitting it

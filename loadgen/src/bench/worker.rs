@@ -443,7 +443,7 @@ impl<G: Generator> LinkEventHandler for Worker<'_, G> {
     #[cold]
     fn on_link_error(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
         let address = self.pool.links[link].address;
-        self.tally.record_disconnect(address, broken)?;
+        self.tally.record_disconnect(address, broken, self.pool.record_error(link, broken))?;
         let now = clock::monotonic_nanos();
         let mut completed = 0;
         self.pool.close(link, |mut request, answer| {

@@ -2,6 +2,7 @@
 
 use piccolo_client::kv::{self, Condition, Expiry, GetKind, Op, Reason, Set, Value};
 use piccolo_client::{Broken, Conversation, Event, Greeting};
+use piccolo_schema::identity::Identity;
 
 use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request};
 
@@ -14,6 +15,8 @@ pub(crate) struct NativeProtocol {
     user: Vec<u8>,
     /// The client's protocol state machine, which buffers requests and decodes replies.
     conversation: Conversation,
+    /// Kept apart from the requests, which may have to wait for the reply to it.
+    hello: Vec<u8>,
     /// Why the last request could not be encoded, which makes the connection unusable.
     encode_error: Option<String>,
 }
@@ -23,8 +26,16 @@ impl Protocol for NativeProtocol {
         let password = setup.password.clone().unwrap_or_default().into_bytes();
         let greeting = Greeting { password, name: "loadgen".to_owned(), pieces: false };
         let user = setup.user.clone().unwrap_or_default().into_bytes();
-        let conversation = Conversation::for_user(&user, greeting.clone());
-        Self { greeting, user, conversation, encode_error: None }
+        let (conversation, hello) = start_conversation(&user, &greeting);
+        Self { greeting, user, conversation, hello, encode_error: None }
+    }
+
+    fn write_handshake(&mut self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.hello);
+    }
+
+    fn identity(&self) -> Option<Identity> {
+        self.conversation.identity()
     }
 
     /// Buffers the request in the conversation. If that fails, the next `decode` returns the error.
@@ -53,7 +64,7 @@ impl Protocol for NativeProtocol {
     }
 
     fn reset(&mut self) {
-        self.conversation = Conversation::for_user(&self.user, self.greeting.clone());
+        (self.conversation, self.hello) = start_conversation(&self.user, &self.greeting);
     }
 
     /// Consumes all of `input`: the conversation buffers an incomplete frame itself.
@@ -85,6 +96,13 @@ impl Protocol for NativeProtocol {
             Err(other) => Err(ProtocolError::Malformed(other.to_string())),
         }
     }
+}
+
+fn start_conversation(user: &[u8], greeting: &Greeting) -> (Conversation, Vec<u8>) {
+    let mut conversation = Conversation::for_user(user, greeting.clone());
+    let hello = conversation.output().to_vec();
+    conversation.sent(hello.len());
+    (conversation, hello)
 }
 
 /// Converts an answer of the native protocol to loadgen's own. An entry without its value, or an
@@ -160,12 +178,13 @@ mod tests {
         let mut native = NativeProtocol::new(&HandshakeSettings::default());
         let mut out = Vec::new();
         native.write_handshake(&mut out);
+        let hello_bytes = out.len();
         native.encode(
             &Request { key: b"a", action: Action::Set { value: b"v", ttl_seconds: 9 } },
             &mut out,
         );
         native.encode(&Request { key: b"a", action: Action::Get }, &mut out);
-        assert!(out.is_empty());
+        assert_eq!(out.len(), hello_bytes);
         native.flush_requests(&mut out);
         let mut rest = out.strip_prefix(&PREFACE[..]).unwrap();
         let mut frames = Vec::new();
@@ -179,7 +198,7 @@ mod tests {
         assert_eq!(frames, [vec![false], vec![true, true]]);
         native.reset();
         out.clear();
-        native.flush_requests(&mut out);
+        native.write_handshake(&mut out);
         assert!(out.starts_with(&PREFACE), "a new connection is greeted again");
     }
 

@@ -1,8 +1,11 @@
 //! RESP2 on measured connections. Replies are decoded in one pass, in the buffers of their link.
 
-use piccolo_resp::client::{Cause, Handshake, ServerError, encode, split_code};
+use piccolo_resp::client::{
+    Cause, Handshake, IdentityQuery, IdentityStep, ServerError, encode, split_code,
+};
 use piccolo_resp::number::parse_u64;
 use piccolo_resp::value::{Token, array_items, bulk, first_token, skip, tokens};
+use piccolo_schema::identity::Identity;
 
 use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request};
 
@@ -18,16 +21,73 @@ pub(crate) struct RespCodec<const ACCEPTS_ARRAYS: bool> {
     handshake: Handshake,
     /// Handshake replies that have not arrived yet.
     pub(crate) pending_handshake_replies: usize,
+    is_guarded: bool,
+    identification: Identification,
+}
+
+/// How far the target has been asked for its cluster.
+#[derive(Debug)]
+enum Identification {
+    Due(IdentityQuery),
+    Sent(IdentityQuery),
+    Done(Identity),
+}
+
+impl<const ACCEPTS_ARRAYS: bool> RespCodec<ACCEPTS_ARRAYS> {
+    /// Decodes the replies to the handshake at the start of `input`. Returns their length.
+    #[cold]
+    fn decode_handshake(&mut self, input: &[u8]) -> Result<usize, ProtocolError> {
+        let mut consumed = 0;
+        while self.pending_handshake_replies > 0
+            && let Some((bytes, answer)) = parse_reply::<true>(&input[consumed..])?
+        {
+            self.pending_handshake_replies -= 1;
+            if let (0, Identification::Sent(query)) =
+                (self.pending_handshake_replies, &self.identification)
+            {
+                self.identification = match query.on_reply(&input[consumed..][..bytes]) {
+                    IdentityStep::Done(identity) => Identification::Done(identity),
+                    IdentityStep::Ask(next) => Identification::Due(next),
+                    IdentityStep::Refused(text) => return Err(handshake_error(&text)),
+                };
+            } else if let Answer::Refused(text) = answer {
+                return Err(handshake_error(text));
+            }
+            consumed += bytes;
+        }
+        Ok(consumed)
+    }
 }
 
 impl<const ACCEPTS_ARRAYS: bool> Protocol for RespCodec<ACCEPTS_ARRAYS> {
     fn new(setup: &HandshakeSettings) -> Self {
-        Self { handshake: handshake(setup), pending_handshake_replies: 0 }
+        Self {
+            handshake: handshake(setup),
+            pending_handshake_replies: 0,
+            is_guarded: setup.guard.is_some(),
+            identification: Identification::Done(Identity::Unknown),
+        }
     }
 
     fn write_handshake(&mut self, out: &mut Vec<u8>) {
         self.pending_handshake_replies = self.handshake.commands().count;
         out.extend(&self.handshake.commands().bytes);
+        if self.is_guarded {
+            self.identification = Identification::Due(IdentityQuery::default());
+        }
+    }
+
+    fn continue_handshake(&mut self, out: &mut Vec<u8>) {
+        if let Identification::Due(query) = self.identification {
+            out.extend(query.command().bytes);
+            self.pending_handshake_replies += 1;
+            self.identification = Identification::Sent(query);
+        }
+    }
+
+    fn identity(&self) -> Option<Identity> {
+        let Identification::Done(identity) = &self.identification else { return None };
+        Some(identity.clone())
     }
 
     #[inline]
@@ -57,16 +117,15 @@ impl<const ACCEPTS_ARRAYS: bool> Protocol for RespCodec<ACCEPTS_ARRAYS> {
         sink: &mut S,
     ) -> Result<usize, ProtocolError> {
         let mut consumed = 0;
+        if self.pending_handshake_replies > 0 {
+            consumed = self.decode_handshake(input)?;
+            if self.pending_handshake_replies > 0 {
+                return Ok(consumed);
+            }
+        }
         while let Some((bytes, answer)) = parse_reply::<ACCEPTS_ARRAYS>(&input[consumed..])? {
             consumed += bytes;
-            if self.pending_handshake_replies == 0 {
-                sink(answer);
-                continue;
-            }
-            self.pending_handshake_replies -= 1;
-            if let Answer::Refused(text) = answer {
-                return Err(handshake_error(text));
-            }
+            sink(answer);
         }
         Ok(consumed)
     }
@@ -177,7 +236,7 @@ fn classify_error_reply(text: &[u8]) -> Answer<'_> {
     }
 }
 
-fn handshake_error(reply: &[u8]) -> ProtocolError {
+pub(crate) fn handshake_error(reply: &[u8]) -> ProtocolError {
     let text = String::from_utf8_lossy(reply).into_owned();
     match ServerError::of(reply) {
         ServerError::ClusterDown | ServerError::Loading | ServerError::Busy => {

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use piccolo_resp::value::{Token, skip, tokens};
+use piccolo_schema::identity::Identity;
 
 use crate::protocol::{Answer, HandshakeSettings, Protocol, ProtocolError, Request, Resp};
 
@@ -22,6 +23,14 @@ impl Protocol for Commands {
 
     fn write_handshake(&mut self, out: &mut Vec<u8>) {
         self.resp.write_handshake(out);
+    }
+
+    fn continue_handshake(&mut self, out: &mut Vec<u8>) {
+        self.resp.continue_handshake(out);
+    }
+
+    fn identity(&self) -> Option<Identity> {
+        self.resp.identity()
     }
 
     fn encode(&mut self, request: &Request<'_>, out: &mut Vec<u8>) {

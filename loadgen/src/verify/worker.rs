@@ -331,8 +331,17 @@ impl<P: Protocol, W: Encode<P>> LinkEventHandler for Worker<P, W> {
     /// permanent error aborts the run instead.
     fn on_link_error(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
         let (address, client) = (self.pool.links[link].address, self.pool.client_of(link));
-        if broken.is_permanent() {
+        if self.pool.record_error(link, broken) {
             return Err(format!("{address}: {broken}"));
+        }
+        if let Some(guard) = &self.plan.handshake.guard
+            && let Some(new) = guard.replacement()
+        {
+            return Err(format!(
+                "cluster {new} has replaced cluster {}, whose writes cannot be read back: it was \
+                 restarted without its data, or its addresses were reused",
+                guard.cluster()
+            ));
         }
         let now = clock::monotonic_nanos();
         let (was_open, in_flight) =
