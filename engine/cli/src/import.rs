@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+pub(crate) use self::error::Replaced;
 pub use self::error::{FollowError, ImportError};
 pub use self::mode::ImportModeFlags;
 use self::remote::address::Address;

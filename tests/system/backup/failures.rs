@@ -173,7 +173,7 @@ fn a_slot_may_be_larger_than_the_longest_value_of_the_target() {
 
 #[test]
 #[ignore = "needs an optimized build"]
-fn a_node_that_restarts_empty_fails_a_backup_and_is_restored_again() {
+fn a_node_that_restarts_empty_fails_a_backup_and_a_restore() {
     let (mut node, file) = source("backup-restart", 100);
     assert_eq!(node.connect().call_retrying(&["FUNCTION", "LOAD", LIBRARY]).text(), "shop");
     run_ok(&mut backup(&file, node.client));
@@ -190,9 +190,11 @@ fn a_node_that_restarts_empty_fails_a_backup_and_is_restored_again() {
         })
     };
     let (code, output) = restart_at(Operation::Read, &|it| backup(&file.with_extension("2"), it));
-    assert!(code == Some(1) && output.contains("may have lost writes"), "{output}");
+    assert!(code == Some(1) && output.contains("belongs to another cluster"), "{output}");
     let (code, output) = restart_at(Operation::LastPart, &|it| restore(&file, it));
-    assert_eq!(code, Some(0), "{output}");
+    assert!(code == Some(1) && output.contains("belongs to another cluster"), "{output}");
+    assert!(!output.contains("FLUSHALL"), "{output}");
+    run_ok(&mut restore(&file, node.client));
     assert_filled(&mut node.connect(), 100);
     assert_eq!(call(&mut node.connect(), "FCALL f 0"), Reply::Integer(7));
 }

@@ -231,8 +231,10 @@ fn a_restore_has_nothing_after_its_time_and_refuses_every_gap() {
 
 #[test]
 #[ignore = "needs an optimized build"]
-fn the_recorder_outlasts_the_loss_of_its_store_and_its_cluster() {
-    let mut node = Node::start_single("recording-unattended", &["--shards", "1"]);
+fn the_recorder_outlasts_the_loss_of_its_store_and_a_crash_of_its_cluster() {
+    let data = folder("recording-unattended-data").join("data");
+    let flags = ["--shards=1", "--sync=always", "--data-dir", data.to_str().unwrap()];
+    let mut node = Node::start_single("recording-unattended", &flags);
     let (folder, flags) = (folder("recording-unattended"), ["--full-every=1", "--keep=1"]);
     let mut recorder = Recorder::start(&folder, &node.client.to_string(), &flags);
     fs::rename(folder.join("store"), folder.join("away")).unwrap();

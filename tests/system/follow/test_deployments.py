@@ -21,7 +21,8 @@ pytestmark = slow
 @pytest.mark.parametrize("event", ["crash", "restart", "connection", "join"])
 def test_no_write_is_lost_or_repeated_when_the_target_changes(stack, source, follow, event):
     count = 1 if event == "restart" else 3
-    nodes = stack.enter_context(cluster(PICCOLO, count, ["--shards=2"], has_disks=event == "crash"))
+    has_disks = event in ("crash", "restart")
+    nodes = stack.enter_context(cluster(PICCOLO, count, ["--shards=2"], has_disks=has_disks))
     workload = Workload([source], 5000, seed=1)
     workload.fill()
     follower = follow(command(source, nodes[0], "--verify"))

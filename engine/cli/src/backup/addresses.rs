@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use piccolo_resp::client::IdentityQuery;
 use piccolo_tls::{Credentials, host_of};
 
 use super::BackupError;
@@ -19,6 +20,8 @@ pub(super) fn parse(
 ) -> Result<Vec<Address>, BackupError> {
     let parse_url = |url: String| {
         let mut address = parse_address(label, &url, tls)?;
+        // The user of a backup need not have the permission for INFO.
+        address.identity_query = IdentityQuery::Hello;
         match (&mut address.credentials[..], default_password) {
             // With a user name, a cluster that has no password accepts the login too.
             ([], Some(default)) => address.credentials = vec![b"default".into(), default.into()],

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use piccolo_program::exit::USAGE;
 use piccolo_schema::ids::Slot;
 
-use crate::import::ImportError;
+use crate::import::{ImportError, Replaced};
 use crate::interrupt;
 
 /// Why a backup or a restore failed, in one line for the user. A `String` names the server.
@@ -112,6 +112,15 @@ impl BackupError {
             Self::Server(cause) => cause.exit_code(),
             Self::Stopped(cause, _) => cause.exit_code(),
             _ => 1,
+        }
+    }
+
+    /// Whether every address of the cluster now leads to another one.
+    pub(super) fn is_cluster_replaced(&self) -> bool {
+        match self {
+            Self::Server(ImportError::Unreachable(_, error)) => Replaced::is_cause_of(error),
+            Self::Stopped(cause, _) => cause.is_cluster_replaced(),
+            _ => false,
         }
     }
 

@@ -1,10 +1,12 @@
 //! The connection to the node that forwards all requests of a backup or a restore.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
+use piccolo_schema::identity::Identity;
 use piccolo_schema::ids::{ClusterId, Slot};
 use piccolo_schema::locator::Locator;
 use piccolo_schema::recorder::RecorderReport;
@@ -56,6 +58,7 @@ impl Node {
         let password = std::env::var("PICCOLO_REQUIREPASS").ok().filter(|it| !it.is_empty());
         let addresses = addresses::parse(label, url, tls, password.as_ref().map(String::as_bytes))?;
         let mut connection = RetryingConnection::to_any(addresses.into(), timeout);
+        connection.share_identity(&Arc::default());
         connection.has_only_small_requests = matches!(role, Role::Source);
         Ok(Self { connection, role, id: RandomState::new().hash_one(()), timeout })
     }
@@ -90,6 +93,12 @@ impl Node {
     /// Also waits for nodes that are not up yet, as a service must at boot.
     pub(super) fn waiting_for_start(mut self) -> Self {
         self.connection.waits_for_start = true;
+        self
+    }
+
+    /// Stays in the cluster of all other nodes that get this `first_identity`.
+    pub(super) fn sharing_identity(mut self, first_identity: &Arc<OnceLock<Identity>>) -> Self {
+        self.connection.share_identity(first_identity);
         self
     }
 

@@ -20,6 +20,9 @@ use crate::import::progress::{print_line, unix_millis};
 use crate::output;
 
 const UNTOUCHED: &str = "nothing was restored";
+const OTHER_CLUSTER_UNTOUCHED: &str = "nothing was restored into that cluster";
+const PARTLY_FILLED: &str =
+    "the target has only a part of the backup: run FLUSHALL there, and restore again";
 const PARTLY_MERGED: &str =
     "some keys may be restored, each one whole: restore again with --keep-existing or --replace";
 const ONLY_KEYS: &str = "the keys are restored, but not all function libraries, settings and users";
@@ -115,7 +118,10 @@ fn fill_empty_cluster(
 ) -> Result<(), BackupError> {
     load_libraries(node, &backup.manifest).map_err(|it| it.and(UNTOUCHED))?;
     write_slots(node, &backup.manifest, keys).map_err(|it| {
-        it.and("the target has only a part of the backup: run FLUSHALL there, and restore again")
+        // FLUSHALL at that address would delete the keys of the other cluster.
+        let outcome =
+            if it.is_cluster_replaced() { OTHER_CLUSTER_UNTOUCHED } else { PARTLY_FILLED };
+        it.and(outcome)
     })?;
     node.record_time(backup.manifest.time)
         .map_err(|it| it.and("all keys are restored, but the metrics do not show the backup"))

@@ -4,6 +4,7 @@ use std::io;
 
 use piccolo_program::exit::USAGE;
 use piccolo_rdb::RdbError;
+use piccolo_schema::identity::Mismatch;
 use piccolo_text::plural::count_phrase;
 
 use crate::backup::BackupError;
@@ -28,7 +29,7 @@ pub enum ImportError {
     #[error("{0} {1}")]
     File(String, RdbError),
     /// The server is unreachable.
-    #[error("cannot reach {0}: {1}{advice}", advice = advice_unless_tls(.1, " (is it running?)"))]
+    #[error("cannot reach {0}: {1}{advice}", advice = advice_if_unreachable(.1))]
     Unreachable(String, io::Error),
     /// The server does not speak RESP.
     #[error(
@@ -64,6 +65,28 @@ pub enum ImportError {
     /// This many keys of the source were skipped.
     #[error("{} skipped (--partial accepts that)", count_phrase(*.0, "key was", "keys were"))]
     LeftOut(usize),
+}
+
+/// Why a cluster is [unreachable](ImportError::Unreachable): all its addresses lead elsewhere.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the server there now {0}, so the cluster was restarted without its data, or its address was \
+     reused"
+)]
+pub(crate) struct Replaced(pub(crate) Mismatch);
+
+impl Replaced {
+    pub(crate) fn is_cause_of(error: &io::Error) -> bool {
+        error.get_ref().and_then(|cause| cause.downcast_ref::<Self>()).is_some()
+    }
+}
+
+fn advice_if_unreachable(error: &io::Error) -> &'static str {
+    if Replaced::is_cause_of(error) {
+        " (check the address, and start again)"
+    } else {
+        advice_unless_tls(error, " (is it running?)")
+    }
 }
 
 impl ImportError {

@@ -4,8 +4,8 @@ use std::fs;
 
 use super::{Recorder, number};
 use crate::backup::{assert_filled, backup, call, fill, restore};
-use crate::harness::Node;
 use crate::harness::process::{folder, run, run_ok};
+use crate::harness::{HANG_TIMEOUT, Node};
 
 fn restart(node: &mut Node) {
     node.kill();
@@ -29,7 +29,10 @@ fn the_recording_of_a_lost_cluster_stays_and_is_offered() {
     fill(&mut node.connect(), 100);
     recorder.next_cut(&mut node.connect());
     restart(&mut node);
-    recorder.process.wait_for_output("has replaced cluster");
+    assert_eq!(recorder.process.wait(HANG_TIMEOUT).code(), Some(1));
+    recorder.process.wait_for_output("belongs to another cluster");
+    // A service manager starts it again.
+    let mut recorder = Recorder::start(&folder, &node.client.to_string(), &flags);
     recorder.process.wait_for_output("warning: keeping");
     recorder.stop();
 

@@ -10,6 +10,7 @@ use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::Duration;
 
 use piccolo_program::text::escaped;
+use piccolo_schema::identity::Identity;
 use piccolo_schema::time::UnixMillis;
 
 use super::monitor::Monitor;
@@ -37,6 +38,8 @@ struct Recorder<'a> {
     store: &'a Store,
     flags: &'a ClusterBackupFlags,
     monitor: &'a Monitor,
+    /// All recordings are of the cluster that answers first.
+    first_identity: &'a Arc<OnceLock<Identity>>,
 }
 
 /// What the threads of a recording share.
@@ -54,14 +57,15 @@ struct Recording<'scope> {
     thread: ScopedJoinHandle<'scope, Result<(), BackupError>>,
 }
 
-/// Fails if the first recording does not begin, or if a signal comes while the store is down.
+/// Fails if the first recording does not begin, if another cluster replaces the recorded one, or if
+/// a signal comes while the store is down.
 pub(in crate::backup) fn run(
     store: &Store,
     flags: &ClusterBackupFlags,
     out: &mut dyn Write,
 ) -> Result<(), BackupError> {
     let monitor = Arc::<Monitor>::default();
-    let recorder = Recorder { store, flags, monitor: &monitor };
+    let recorder = Recorder { store, flags, monitor: &monitor, first_identity: &Arc::default() };
     let (node, reporter) = (recorder.node()?, Arc::clone(&monitor));
     // Detached, so that a hanging node delays no exit.
     thread::spawn(move || reporter.report(node));
@@ -116,7 +120,8 @@ impl<'a> Recorder<'a> {
 
     fn node(self) -> Result<Node, BackupError> {
         let address = self.flags.from.as_deref().unwrap_or_default();
-        Node::from_flags(Role::Source, address, &self.flags.connection).map(Node::waiting_for_start)
+        let node = Node::from_flags(Role::Source, address, &self.flags.connection)?;
+        Ok(node.waiting_for_start().sharing_identity(self.first_identity))
     }
 
     /// Starts a recording, and waits until it is up to date.
@@ -153,6 +158,10 @@ impl<'a> Recorder<'a> {
                     Err(error) => Err(error),
                 },
             };
+            if failure.as_ref().is_err_and(BackupError::is_cluster_replaced) {
+                warn(old.map_or(Ok(()), Recording::end), "there may be a gap");
+                return failure.map(|()| None);
+            }
             warn(failure, "starting again with a full backup");
             wait(*restart_pause, || false);
             *restart_pause = RESTART_PAUSE_MAX.min(2 * *restart_pause);

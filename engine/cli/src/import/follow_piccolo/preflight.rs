@@ -1,6 +1,8 @@
 //! The checks of both sides before anything is written. The rounds repeat those whose result can
 //! change without making a command fail.
 
+use std::sync::Arc;
+
 use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 use piccolo_wal::cluster_backup::message::{READ_ONLY_QUERY, SETTINGS_QUERY};
@@ -123,6 +125,8 @@ fn check_is_one_cluster(address: &Address, info: &Info, sides: &Sides) -> Result
     }
     for node in address.clone().into_nodes() {
         let mut node = RetryingConnection::new(node, sides.timeout);
+        // At the start, another cluster in the list is a usage error.
+        node.share_identity(&Arc::default());
         let found = Info::fetch(&mut node)?;
         if !found.is_same_server_or_cluster(info) || found.is_cluster() {
             let why = "is not the client port of a node in the same cluster as the others";

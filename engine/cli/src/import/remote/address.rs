@@ -2,12 +2,14 @@
 
 use std::ffi::OsStr;
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 use percent_encoding::percent_decode_str;
 use piccolo_program::value::is_host_and_port;
+use piccolo_resp::client::IdentityQuery;
 use piccolo_schema::database::Database;
+use piccolo_schema::identity::Identity;
 use piccolo_tls::rustls::ClientConfig;
 
 use crate::import::error::ImportError;
@@ -38,6 +40,11 @@ pub(crate) struct Address {
     pub(crate) tls: Option<Arc<ClientConfig>>,
     /// Replaces `host_and_port`.
     pub(crate) connector: Option<Connector>,
+    /// The first server that answered here or at another node's address. All copies share it, so
+    /// that no later connection leads to another cluster.
+    pub(crate) first_identity: Arc<OnceLock<Identity>>,
+    /// An import needs `INFO` anyway, and causes no error on a server that is not Piccolo.
+    pub(crate) identity_query: IdentityQuery,
 }
 
 impl Address {
@@ -51,6 +58,8 @@ impl Address {
             is_tls_scheme: None,
             tls: None,
             connector: Some(connector),
+            first_identity: Arc::default(),
+            identity_query: IdentityQuery::Info,
         }
     }
 
@@ -140,6 +149,8 @@ impl Address {
             is_tls_scheme,
             tls: None,
             connector: None,
+            first_identity: Arc::default(),
+            identity_query: IdentityQuery::Info,
         })
     }
 }

@@ -1,16 +1,19 @@
 //! A connection that reconnects and retries on transient errors, so every request of an import must
 //! be idempotent.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use piccolo_resp::client::{Cause, Handshake, ServerError};
+use piccolo_schema::identity::{Identity, Mismatch};
+use piccolo_schema::ids::ClusterId;
 
 use super::address::Address;
 use super::socket::{Request, RespSocket, encode_command, is_error, status_or_error_text};
 use crate::deadline::{Deadline, pause};
-use crate::import::error::ImportError;
+use crate::import::error::{ImportError, Replaced};
 use crate::import::progress::print_line;
 use crate::interrupt;
 use crate::tls::is_tls_error;
@@ -24,6 +27,8 @@ pub(crate) struct RetryingConnection {
     alternatives: VecDeque<Address>,
     /// `None` until connected, and after an I/O error, when replies may still be in flight.
     socket: Option<RespSocket>,
+    /// The addresses at which the last connection has led to another cluster.
+    foreign_addresses: BTreeSet<String>,
     /// The database that `socket` has selected.
     selected_database: u64,
     /// How many sockets it has opened. The server keeps some state only for one, such as tracking.
@@ -63,6 +68,7 @@ impl RetryingConnection {
             address,
             alternatives,
             socket: None,
+            foreign_addresses: BTreeSet::new(),
             selected_database: 0,
             socket_count: 0,
             has_server_ever_replied: false,
@@ -70,6 +76,13 @@ impl RetryingConnection {
             reconnects_if_read_only: false,
             has_only_small_requests: false,
             timeout,
+        }
+    }
+
+    /// Keeps this connection in the cluster of all others that have this `first_identity`.
+    pub(crate) fn share_identity(&mut self, first_identity: &Arc<OnceLock<Identity>>) {
+        for address in [&mut self.address].into_iter().chain(&mut self.alternatives) {
+            address.first_identity = Arc::clone(first_identity);
         }
     }
 
@@ -225,8 +238,9 @@ impl RetryingConnection {
         outcome
     }
 
-    /// Opens a socket, and sends AUTH if there are credentials.
+    /// Opens a socket, sends AUTH if there are credentials, and checks the server's cluster.
     fn connect(&mut self) -> Result<RespSocket, AttemptError> {
+        let was_foreign = self.foreign_addresses.remove(&self.address.host_and_port);
         let mut socket = RespSocket::connect(&self.address)?;
         (self.selected_database, self.socket_count) = (0, self.socket_count + 1);
         if self.has_only_small_requests {
@@ -244,7 +258,54 @@ impl RetryingConnection {
                 AttemptError::Permanent(self.address.unusable_error(why))
             });
         }
-        Ok(socket)
+        match self.check_cluster(&mut socket)? {
+            Ok(()) => Ok(socket),
+            Err(mismatch @ Mismatch::NoCluster) => {
+                Err(AttemptError::Transient(format!("it {mismatch}")))
+            }
+            Err(mismatch) => Err(self.on_foreign_address(mismatch, was_foreign)),
+        }
+    }
+
+    /// Compares the server with the first one. Only Piccolo has an id to compare.
+    fn check_cluster(
+        &mut self,
+        socket: &mut RespSocket,
+    ) -> Result<Result<(), Mismatch>, AttemptError> {
+        let Address { first_identity, identity_query, connector, .. } = &self.address;
+        if connector.is_some() || first_identity.get() == Some(&Identity::OtherServer) {
+            return Ok(Ok(()));
+        }
+        let identity = identity_query.run(|query| {
+            socket.send([query]).and_then(|()| socket.receive().map(<[u8]>::to_vec))
+        })?;
+        self.has_server_ever_replied = true;
+        let identity = identity
+            .map_err(|why| AttemptError::Transient(String::from_utf8_lossy(&why).into()))?;
+        Ok(match identity {
+            Identity::Unknown => Ok(()),
+            Identity::Node { cluster: ClusterId::NONE, .. } => Err(Mismatch::NoCluster),
+            _ => match first_identity.get_or_init(|| identity.clone()) {
+                Identity::Node { cluster, .. } => identity.check(*cluster, None).map(drop),
+                _ => Ok(()),
+            },
+        })
+    }
+
+    /// The error is permanent once no other address is left.
+    fn on_foreign_address(&mut self, mismatch: Mismatch, was_foreign: bool) -> AttemptError {
+        self.foreign_addresses.insert(self.address.host_and_port.clone());
+        if self.alternatives.iter().all(|it| self.foreign_addresses.contains(&it.host_and_port)) {
+            let why = io::Error::other(Replaced(mismatch));
+            return AttemptError::Permanent(ImportError::Unreachable(
+                self.address.to_string(),
+                why,
+            ));
+        }
+        if !was_foreign {
+            print_line(&format!("warning: not using {}, which {mismatch}", self.address));
+        }
+        AttemptError::Transient(format!("it {mismatch}"))
     }
 
     /// The text to show if `failure` can be retried, or else the error that ends the import. An I/O
