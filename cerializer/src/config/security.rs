@@ -1,5 +1,5 @@
-//! The settings for users, TLS and local reads. They are no fields of [`Settings`] and [`Config`],
-//! because users of the released library may build those with literals.
+//! The settings for users, TLS, local reads and the cluster's name. They are no fields of
+//! [`Settings`] and [`Config`], which users of the released library may build with literals.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use piccolo_client::tls::load_for_seeds;
+use piccolo_schema::limits::NAME_BYTES_MAX;
 use piccolo_tls::{AuthClients, ClientTls, Files, Mode, ServerTls, host_of};
 use toml::Value;
 
@@ -59,6 +60,9 @@ pub(super) struct SecuritySettings {
     /// Send reads to the first of --nodes, not to the leaders [default: no]
     #[arg(long, env = "CERIALIZER_LOCAL_READS", value_name = "WHETHER")]
     local_reads: Option<LocalReads>,
+    /// Use no node that has another --cluster-name
+    #[arg(long, env = "CERIALIZER_CLUSTER_NAME", value_name = "NAME")]
+    cluster_name: Option<String>,
 }
 
 impl SecuritySettings {
@@ -74,6 +78,11 @@ impl SecuritySettings {
             tls_auth_clients: self.tls_auth_clients.or(lower.tls_auth_clients),
             tls_mode: self.tls_mode.or(lower.tls_mode),
             local_reads: self.local_reads.or(lower.local_reads),
+            // An empty variable counts as unset, as it does for a node.
+            cluster_name: self
+                .cluster_name
+                .filter(|it| !it.is_empty())
+                .or(lower.cluster_name.filter(|it| !it.is_empty())),
         }
     }
 
@@ -132,6 +141,13 @@ impl SecuritySettings {
         {
             return Err("--node-user: use the name of an ACL user (1 to 1024 bytes), or omit it");
         }
+        let is_name =
+            |it: &str| it.len() <= NAME_BYTES_MAX && it.bytes().all(|it| it.is_ascii_graphic());
+        if !self.cluster_name.as_deref().is_none_or(is_name) {
+            return Err(
+                "--cluster-name: use at most 64 printable ASCII characters, without spaces",
+            );
+        }
         Ok(())
     }
 }
@@ -165,6 +181,7 @@ impl Security {
             ("tls-auth-clients", given.tls_auth_clients.map(|auth| auth.to_string())),
             ("tls-mode", given.tls_mode.map(|mode| mode.to_string())),
             ("local-reads", local_reads.map(|it| it.get_name().to_owned())),
+            ("cluster-name", given.cluster_name.clone()),
         ] {
             if let Some(value) = value {
                 writeln!(text, "{key} = {}", Value::String(value)).unwrap_or_default();
@@ -186,6 +203,10 @@ impl Security {
 
     pub(crate) fn node_user(&self) -> Option<&str> {
         self.given.node_user.as_deref()
+    }
+
+    pub(crate) fn cluster_name(&self) -> Option<&str> {
+        self.given.cluster_name.as_deref()
     }
 
     pub(crate) fn has_local_reads(&self) -> bool {

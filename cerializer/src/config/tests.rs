@@ -173,6 +173,18 @@ fn the_printed_security_settings_round_trip() {
     assert!(security.client.is_some());
 }
 
+#[test]
+fn the_cluster_name_is_checked_and_printed() {
+    let (config, security, _) = load_with_security("--cluster-name shop").unwrap();
+    assert_eq!(security.cluster_name(), Some("shop"));
+    assert!(security.to_toml(&config).contains("cluster-name = \"shop\"\n"));
+    assert_eq!(load_with_security("--cluster-name=").unwrap().1.cluster_name(), None);
+    for name in ["f\u{fc}r", &"x".repeat(65)] {
+        let error = load_with_security(&format!("--cluster-name {name}")).unwrap_err();
+        assert!(error.to_string().starts_with("--cluster-name: "), "{error}");
+    }
+}
+
 /// Each flag has its row in the guide, and each row its flag.
 #[test]
 fn the_guide_has_every_flag() {

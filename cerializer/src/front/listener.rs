@@ -113,7 +113,8 @@ fn start_handler(
     let client_tls =
         security.client.clone().map(ClientTls::watched).transpose().map_err(io::Error::other)?;
     let connector =
-        Connector::new(security.node_user(), config.node_password.as_deref(), client_tls);
+        Connector::new(security.node_user(), config.node_password.as_deref(), client_tls)
+            .for_cluster(&config.nodes, security.cluster_name());
     let cluster = Cluster::with_connector(config, connector, clock.clone());
     cluster.local_reads().set_enabled(security.has_local_reads());
     let service =

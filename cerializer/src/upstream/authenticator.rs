@@ -1,5 +1,5 @@
-//! Asks a node whether credentials are valid. Its connections carry no command but `AUTH`, so a
-//! wrong password costs one round trip and no new connection.
+//! Asks a node whether credentials are valid. Once their cluster is checked, its connections carry
+//! no command but `AUTH`, so a wrong password costs one round trip and no new connection.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -50,7 +50,7 @@ impl Authenticator {
     }
 
     async fn ask_node(&self, address: &str, credentials: &Credentials) -> Result<bool, Failure> {
-        if let Some(connection) = self.idle.take(address) {
+        if let Some(connection) = self.idle.take_for(address, &self.cluster.connector) {
             let started_at = stopwatch();
             let answer = self.ask(connection, credentials).await;
             // The node may just have closed the connection, because its last user was removed.
@@ -64,7 +64,7 @@ impl Authenticator {
 
     async fn ask(
         &self,
-        connection: Connection,
+        mut connection: Connection,
         credentials: &Credentials,
     ) -> Result<bool, Failure> {
         let is_accepted = match connection.log_in(credentials).await {
@@ -72,6 +72,12 @@ impl Authenticator {
             Err(Failure::Refused { reason: Reason::Unauthorised, .. }) => false,
             Err(failure) => return Err(failure),
         };
+        // Only a node of this cluster may decide, and a node names its cluster only after a login.
+        let connector = &self.cluster.connector;
+        if !is_accepted && connection.cluster.is_none() {
+            connection.log_in(&connector.credentials).await?;
+        }
+        connection.check_cluster(connector).await?;
         self.idle.put_back(connection);
         self.idle.shrink_to(CHECKS_MAX);
         Ok(is_accepted)

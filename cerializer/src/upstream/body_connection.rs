@@ -41,7 +41,7 @@ impl BodyConnection {
         address: &str,
         connector: &Connector,
     ) -> Result<Self, Failure> {
-        let socket = Socket::open(connector.connect(address), connector.conversation(true)).await?;
+        let socket = connector.open(address, true).await?;
         Ok(Self { socket, chunks: VecDeque::new(), left: 0 })
     }
 

@@ -130,9 +130,7 @@ impl Channel {
         endpoint: Endpoint,
         connector: &Connector,
     ) -> Result<Self, Failure> {
-        let Socket { stream, conversation, .. } =
-            Socket::open(connector.connect(&endpoint.address), connector.conversation(false))
-                .await?;
+        let Socket { stream, conversation, .. } = connector.open(&endpoint.address, false).await?;
         let state = ChannelState {
             endpoint,
             conversation: Ok(conversation),

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use piccolo_schema::ids::Slot;
+use piccolo_client::ClusterGuard;
+use piccolo_schema::ids::{ClusterId, Slot};
 use piccolo_schema::kv::{self, Op, Reason, Topology};
 use piccolo_tls::asynchronous::Stream;
 use tokio::sync::Notify;
@@ -45,6 +46,8 @@ pub struct Cluster {
     pub idle: redis::IdlePool,
     pub(crate) connector: Rc<Connector>,
     shared: Rc<SharedState>,
+    /// The cluster to which the connections in `routing` lead.
+    id: Cell<ClusterId>,
     /// The topology in `routing`.
     applied_topology: RefCell<Rc<Topology>>,
     is_closed: Cell<bool>,
@@ -71,7 +74,8 @@ impl Cluster {
     pub fn new(config: &Config, clock: Clock) -> Rc<Self> {
         Self::with_connector(
             config,
-            Connector::for_password(config.node_password.as_deref()),
+            Connector::for_password(config.node_password.as_deref())
+                .for_cluster(&config.nodes, None),
             clock,
         )
     }
@@ -108,6 +112,7 @@ impl Cluster {
     ) -> Rc<Self> {
         Rc::new(Self {
             idle: redis::IdlePool::default(),
+            id: Cell::new(connector.cluster()),
             connector,
             shared,
             applied_topology: RefCell::default(),
@@ -277,13 +282,22 @@ impl Cluster {
     /// Refreshes the topology periodically, and soon after a failure. Never returns.
     pub async fn refresh_topology(self: Rc<Self>) {
         loop {
-            if let Ok(Answer::Topology(topology)) = self.fetch_topology().await {
+            let (fetched, guard) = (self.fetch_topology().await, self.connector.guard.as_ref());
+            if fetched.is_err() {
+                guard.map(ClusterGuard::review);
+            }
+            self.forget_replaced_cluster();
+            if let Ok(Answer::Topology(topology)) = fetched {
+                if let Some(guard) = guard {
+                    guard.set_members(topology.nodes.iter().map(|node| node.client.clone()));
+                }
                 self.shared.topology.replace(Rc::new(topology));
                 self.apply_latest_topology();
                 self.topology_refreshed_at_ms.set(Some(self.clock.millis()));
             } else {
                 self.topology_refreshed_at_ms.set(None);
             }
+            self.reconnect_to_starting_nodes();
             let early_refresh = async {
                 self.shared.topology_refresh_needed.notified().await;
                 tokio::time::sleep(TOPOLOGY_RETRY_DELAY).await;
@@ -295,6 +309,32 @@ impl Cluster {
             };
             // The notification and the timeout both trigger a refresh.
             drop(tokio::time::timeout(pause, early_refresh).await);
+        }
+    }
+
+    /// Logs which cluster they have joined, also at the address of a dead member, which gets no
+    /// request.
+    fn reconnect_to_starting_nodes(&self) {
+        let Some(guard) = &self.connector.guard else { return };
+        for node in self.routing.borrow().nodes().filter(|it| guard.is_starting(it.address())) {
+            let node = Rc::clone(node);
+            tokio::task::spawn_local(
+                async move { drop(node.get_or_connect_channel(Lane::Led).await) },
+            );
+        }
+    }
+
+    /// A paused node of the old cluster could still answer on an open connection.
+    fn forget_replaced_cluster(&self) {
+        let old = self.id.replace(self.connector.cluster());
+        if old.is_some() && old != self.id.get() {
+            self.routing.borrow_mut().reset();
+            self.stalled_or_unserved_slots.take();
+            self.applied_topology.take();
+            if self.connector.session.is_none() {
+                self.shared.topology.take();
+                self.shared.topology_refresh_needed.notify_one();
+            }
         }
     }
 
@@ -318,6 +358,7 @@ impl Cluster {
             let response = tokio::time::timeout(TOPOLOGY_TIMEOUT, response).await;
             if response.is_err() {
                 node.log_timeout("topology request timed out");
+                self.connector.record_failure(node.address(), &Failure::Timeout);
             }
             match response.unwrap_or(Err(Failure::Timeout)) {
                 Ok(answer @ Answer::Topology(_)) => return Ok(answer),
@@ -350,6 +391,7 @@ impl Cluster {
     /// replaces stalled ones and marks their slots as suspect. If a node has stalled connections,
     /// fails their requests if it is reported dead, and else schedules a topology refresh.
     pub fn check(&self) {
+        self.forget_replaced_cluster();
         self.apply_latest_topology();
         self.idle.check();
         let routing = self.routing.borrow();

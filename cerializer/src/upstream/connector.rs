@@ -1,14 +1,19 @@
-//! The credentials and TLS settings with which connections to nodes are opened.
+//! The credentials and TLS settings with which connections to nodes are opened, and the check of
+//! their cluster.
 
 use std::io;
 use std::time::Duration;
 
 use piccolo_client::watch::{Watch, Watcher};
-use piccolo_client::{Conversation, Database, Greeting};
+use piccolo_client::{ClusterGuard, Conversation, Database, Greeting};
+use piccolo_schema::identity::{Identity, Mismatch};
+use piccolo_schema::ids::ClusterId;
 use piccolo_tls::asynchronous::Stream;
 use piccolo_tls::{ClientTls, host_of};
 use tokio::net::TcpStream;
 
+use super::answer::Failure;
+use super::socket::Socket;
 use crate::credentials::Credentials;
 
 /// Just below the timeout for connecting, so that the error names TLS.
@@ -23,13 +28,20 @@ pub(crate) struct Connector {
     pub(crate) session: Option<SessionId>,
     pub(crate) credentials: Credentials,
     tls: Option<ClientTls>,
+    /// `None` for a connection that a user of the library opens to an address of its choice.
+    pub(super) guard: Option<ClusterGuard>,
 }
 
 impl Connector {
     /// The gateway's own login.
     pub(crate) fn new(user: Option<&str>, password: Option<&str>, tls: Option<ClientTls>) -> Self {
         let [user, password] = [user, password].map(|text| text.unwrap_or_default().into());
-        Self { session: None, credentials: Credentials { user, password }, tls }
+        Self { session: None, credentials: Credentials { user, password }, tls, guard: None }
+    }
+
+    /// Connects only to the cluster of `seeds`.
+    pub(crate) fn for_cluster(self, seeds: &[String], name: Option<&str>) -> Self {
+        Self { guard: Some(ClusterGuard::new(seeds.to_vec(), name.map(str::to_owned))), ..self }
     }
 
     /// The default user, in clear text.
@@ -38,7 +50,50 @@ impl Connector {
     }
 
     pub(crate) fn for_session(&self, session: SessionId, credentials: Credentials) -> Self {
-        Self { session: Some(session), credentials, tls: self.tls.clone() }
+        Self {
+            session: Some(session),
+            credentials,
+            tls: self.tls.clone(),
+            guard: self.guard.clone(),
+        }
+    }
+
+    /// Once it changes, the connections to the previous cluster must not be used.
+    pub(crate) fn cluster(&self) -> ClusterId {
+        self.guard.as_ref().map_or(ClusterId::NONE, ClusterGuard::cluster)
+    }
+
+    /// Opens a native connection to a node of the cluster.
+    pub(super) async fn open(
+        &self,
+        address: &str,
+        chunked: bool,
+    ) -> Result<Socket<Stream>, Failure> {
+        let socket = Socket::open(self.connect(address), self.conversation(chunked)).await;
+        let socket = socket.inspect_err(|failure| self.record_failure(address, failure))?;
+        self.admit(address, &socket.conversation.identity().unwrap_or(Identity::Unknown))?;
+        Ok(socket)
+    }
+
+    /// Checks a new connection before its first request, and returns its cluster.
+    pub(super) fn admit(&self, address: &str, identity: &Identity) -> Result<ClusterId, Failure> {
+        let Some(guard) = &self.guard else { return Ok(ClusterId::NONE) };
+        let mismatch = match guard.admit(address, identity) {
+            // The connection would stay open while the node joins any cluster.
+            Ok(ClusterId::NONE) if matches!(identity, Identity::Node { .. }) => Mismatch::NoCluster,
+            Ok(cluster) => return Ok(cluster),
+            Err(mismatch) => mismatch,
+        };
+        Err(Failure::Connect(format!("the node {mismatch}")))
+    }
+
+    /// Reports that `address` has not named a cluster.
+    pub(super) fn record_failure(&self, address: &str, failure: &Failure) {
+        let refusal =
+            if let Failure::Refused { reason, .. } = failure { Some(*reason) } else { None };
+        if let Some(guard) = &self.guard {
+            guard.record_failure(address, refusal);
+        }
     }
 
     /// Connects without logging in. TLS buffers writes, so the caller must flush.
@@ -55,7 +110,11 @@ impl Connector {
 
     pub(crate) fn watch(&self, seeds: &[String], database: Database, prefix: &[u8]) -> Watch {
         let greeting = self.greeting("cerializer-watch", false);
-        let watcher = Watcher::for_user(&self.credentials.user, seeds, greeting, database, prefix);
+        let mut watcher =
+            Watcher::for_user(&self.credentials.user, seeds, greeting, database, prefix);
+        if let Some(guard) = &self.guard {
+            watcher = watcher.guarded_by(guard.clone());
+        }
         match &self.tls {
             Some(tls) => Watch::with_tls(watcher, tls.clone()),
             None => Watch::new(watcher),

@@ -173,7 +173,7 @@ impl Node {
     ///
     /// The node cannot be reached, or refuses.
     pub async fn redis(&self, idle: &redis::IdlePool) -> Result<redis::Connection, Failure> {
-        if let Some(connection) = idle.take(self.address()) {
+        if let Some(connection) = idle.take_for(self.address(), &self.connector) {
             return Ok(connection);
         }
         self.check_reconnect_backoff()?;
@@ -249,9 +249,16 @@ impl Node {
 
     /// As [`Self::retire`], and sends no new request on a connection that is logged in already.
     pub(super) fn close(&self) {
-        self.retire();
+        self.is_removed_from_cluster.set(true);
+        self.disconnect();
+    }
+
+    /// Closes each connection once its requests are answered. The next request connects at once.
+    pub(super) fn disconnect(&self) {
+        self.idle.borrow_mut().clear();
+        self.last_connect_failure.take();
         let channels = self.connection_by_lane.iter().filter_map(|lane| lane.channel.take());
-        self.stalled_channels.borrow_mut().extend(channels);
+        self.stalled_channels.borrow_mut().extend(channels.inspect(Channel::retire));
     }
 
     /// Returns the last connection failure while its backoff lasts.

@@ -5,8 +5,9 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 
-use piccolo_resp::client::{Cause, Handshake, ServerError, Session};
+use piccolo_resp::client::{Cause, Handshake, IdentityQuery, IdentityStep, ServerError, Session};
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::ClusterId;
 use piccolo_schema::kv::Reason;
 use piccolo_tls::asynchronous::Stream;
 use tokio::sync::Mutex;
@@ -28,6 +29,8 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 #[derive(Debug)]
 pub struct Connection {
     pub(super) address: String,
+    /// `None` until [`Self::check_cluster`] has admitted the connection.
+    pub(super) cluster: Option<ClusterId>,
     stream: Mutex<Stream>,
     database: Database,
     /// Whether the node has ever accepted `MULTI` on this connection.
@@ -46,8 +49,9 @@ impl Connection {
     }
 
     pub(super) async fn open_with(address: &str, connector: &Connector) -> Result<Self, Failure> {
-        let connection = Self::open_without_login(address, connector).await?;
+        let mut connection = Self::open_without_login(address, connector).await?;
         connection.log_in(&connector.credentials).await?;
+        connection.check_cluster(connector).await?;
         Ok(connection)
     }
 
@@ -58,6 +62,7 @@ impl Connection {
         let stream = Mutex::new(with_connect_timeout(connector.connect(address)).await?);
         Ok(Self {
             address: address.to_owned(),
+            cluster: None,
             stream,
             database: Database::FIRST,
             has_run_multi: false,
@@ -76,6 +81,25 @@ impl Connection {
             _ => Reason::Busy,
         };
         Err(Failure::Refused { reason, detail })
+    }
+
+    /// Fails unless the node belongs to the cluster of `connector`. A login must have succeeded.
+    pub(super) async fn check_cluster(&mut self, connector: &Connector) -> Result<(), Failure> {
+        let mut query = IdentityQuery::default();
+        while connector.guard.is_some() && self.cluster.is_none() {
+            let reply = with_connect_timeout(self.send_setup_commands(&query.command())).await?;
+            match query.on_reply(&reply) {
+                IdentityStep::Done(identity) => {
+                    self.cluster = Some(connector.admit(&self.address, &identity)?);
+                }
+                IdentityStep::Ask(next) => query = next,
+                IdentityStep::Refused(why) => {
+                    let detail = String::from_utf8_lossy(&why).into_owned();
+                    return Err(Failure::Refused { reason: Reason::Busy, detail });
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Selects `database` and waits for the reply: commands pipelined behind a rejected SELECT
@@ -178,6 +202,13 @@ impl IdlePool {
                 return Some(connection);
             }
         }
+    }
+
+    /// As [`Self::take`], and drops the connections to a cluster that has been replaced.
+    pub(super) fn take_for(&self, address: &str, connector: &Connector) -> Option<Connection> {
+        let cluster = connector.cluster();
+        std::iter::from_fn(|| self.take(address))
+            .find(|it| it.cluster.is_none_or(|it| it == cluster))
     }
 
     /// Returns a connection to the pool. All its replies must have arrived. A full pool drops its

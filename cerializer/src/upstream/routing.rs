@@ -58,6 +58,12 @@ impl RoutingTable {
         Self::new(self.seeds.clone(), self.endpoint_template.clone(), connector)
     }
 
+    /// Closes all connections, and knows only the seeds again.
+    pub(super) fn reset(&mut self) {
+        self.nodes().for_each(|node| node.disconnect());
+        self.apply_topology(&Topology::default());
+    }
+
     pub(super) fn has_topology(&self) -> bool {
         !self.ring.nodes().is_empty()
     }

@@ -144,6 +144,7 @@ impl SharedConnection {
     async fn serve(&self, mut stream: Stream) -> io::Result<()> {
         let (mut session, mut output, mut written_bytes) = (Session::default(), Vec::new(), 0);
         let (mut ticked_at, mut responsive_at) = (stopwatch(), stopwatch());
+        let cluster = self.cluster.connector.cluster();
         while !self.subscriptions.borrow().is_empty() {
             if written_bytes == output.len() {
                 let unsent = std::mem::take(&mut self.subscriptions.borrow_mut().unsent);
@@ -162,6 +163,9 @@ impl SharedConnection {
             }
             if stopwatch() >= ticked_at + PING_INTERVAL {
                 ticked_at = stopwatch();
+                if self.cluster.connector.cluster() != cluster {
+                    return Err(io::Error::other("its cluster has been replaced"));
+                }
                 self.subscriptions.borrow_mut().on_tick();
             }
             tokio::task::yield_now().await;
