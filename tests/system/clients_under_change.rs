@@ -1,6 +1,7 @@
 //! Runs every tested Redis client while one node joins and another leaves. The clients are
 //! unmodified, set up as their own documentation suggests, and use the port that fits their mode.
 
+mod cluster_identity;
 mod program;
 
 use std::net::SocketAddr;
