@@ -1176,8 +1176,28 @@ TOUR = [
 CLUSTER_NAME = "gossip/src/gossip/cluster_name.rs"
 MISMATCH = "gossip/src/gossip/mismatch.rs"
 PASSWORDS = "gossip/src/gossip/passwords.rs"
+GUARD = "client/src/guard.rs"
+IDENTITY = "schema/src/identity.rs"
 
 SEPARATION = [
+    Mutant("a client uses a node of any cluster", IDENTITY,
+           "found == expected ||", "found == expected || true ||",
+           unit("client", "guard::")),
+    Mutant("a client uses a node with any cluster name", IDENTITY,
+           "it.0 != it.1", "it.0 != it.1 && false",
+           unit("client", "a_cluster_with_another_name")),
+    Mutant("a client follows a new cluster without a wait", GUARD,
+           "(was_single || ", "(was_single || true || ",
+           unit("client", "a_client_follows_only")),
+    Mutant("a client follows one of two clusters at its given addresses", GUARD,
+           "|it| it == first", "|it| it == first || true",
+           unit("client", "a_client_follows_only")),
+    Mutant("a client follows although an old node has just answered", GUARD,
+           "self.silent_since = None;", "",
+           unit("client", "an_answer_of_an_old_node")),
+    Mutant("verify follows a new cluster", GUARD,
+           "if !self.follows {", "if !self.follows && false {",
+           unit("client", "a_guard_that_never_follows")),
     Mutant("any cluster name matches", CLUSTER_NAME,
            "(ours != theirs.text)", "(ours != theirs.text && false)",
            membership("a_newcomer_with_another_name")),
