@@ -1148,6 +1148,57 @@ STOPPED_CLIENTS = [
            unit("core", "stopped_clients::a_paused_pop")),
 ]
 
+NODE = "engine/core/src/node/"
+RETIREMENT_PROPOSER = NODE + "retirement/proposer.rs"
+LATE_RETURN = operating("retirement::a_returning_member")
+CACHE_LOSS = operating("retirement::a_cache_that_loses")
+
+RETIREMENT = [
+    Mutant("a member is retired within the grace period", RETIREMENT_PROPOSER,
+           "state.is_past_grace(member) ||", "true ||",
+           operating("retirement::a_member_is_not_retired_within")),
+    Mutant("a member is retired while slots lack a replica", RETIREMENT_PROPOSER,
+           "it.short == 0", "it.short == it.short",
+           operating("retirement::a_member_is_not_retired_while")),
+    Mutant("a store retires members without leading all slots", RETIREMENT_PROPOSER,
+           "it.led)).sum::<u32>() == u32", "it.led)).sum::<u32>() <= u32",
+           operating("retirement::only_one_side")),
+    Mutant("half of a cache retires the other half", RETIREMENT_PROPOSER,
+           "cache.has_excluded_with_majority(member.id, now)", "!cache.list.nodes.is_empty()",
+           operating("retirement::halves")),
+    Mutant("a record overwrites a later one", "engine/core/src/users/stored_settings.rs",
+           "entry.changed_at_millis == change.read_at_millis", "true",
+           unit("core", "a_record_changes_only_if")),
+    Mutant("a retired member counts toward the majority", NODE + "retirement.rs",
+           "State::Left && self.retirements.is_full_member(member)", "State::Left",
+           operating("retirement::after_three_replacements")),
+    Mutant("a retired member gets a vote", "engine/core/src/register/replica.rs",
+           "request.from && !it.is_retired", "request.from",
+           unit("core", "a_retired_member_gets_no_vote")),
+    Mutant("a recovery waits for a retired member", NODE + "roster.rs",
+           "omits_retired && state", "false && omits_retired && state",
+           operating("retirement::an_outage")),
+    Mutant("a recovery omits retired members beside an older release", NODE + "retirement.rs",
+           "has(self.gossip.features(), RELEASE_0_7)", "true",
+           operating("retirement::beside_an_older_release")),
+    Mutant("a cut-over does not wait for a retired member", SHARD + "features/read_only.rs",
+           "let nodes = all_nodes(io).map(", "let nodes = io.env.context.members.nodes.iter().map(",
+           operating("the_query_waits_for_a_node")),
+    Mutant("a return takes effect before it is stored", "engine/core/src/users/stored_settings.rs",
+           "matches!(change, SettingsChange::Record(_))", "{ _ = change; false }", LATE_RETURN),
+    Mutant("a retired member gets slots", NODE + "view/ring.rs",
+           "state.retirements.is_full_member(it)", "it.id.is_some()", LATE_RETURN),
+    Mutant("a cache admits a retired member", "engine/core/src/cache/replica/vote.rs",
+           "!self.membership.inadmissible.contains(&report.from)", "true", LATE_RETURN),
+    Mutant("a cache trusts nodes that have forgotten returns", NODE + "cache.rs",
+           "&& self.remembers_returns(&cache.list)", "", CACHE_LOSS),
+    Mutant("a cache waits for a retired member", NODE + "cache.rs",
+           "self.remembers_returns(&cache.list)", "cache.list.nodes.is_empty()", CACHE_LOSS),
+    Mutant("one join replaces several members", NODE + "retirement/replacements.rs",
+           "!is_used(&joiner.name)", "(is_used(&joiner.name) || true)",
+           operating("retirement::each_join")),
+]
+
 # The tour's other exercises use mutants from above: see tests/tour/exercises.py.
 TOUR = [
     Mutant("a client that closes inside a command stays", SHARD + "clients/connection.rs",
@@ -1239,5 +1290,5 @@ SEPARATION = [
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
     *DIFFS, *BATCHES, *PASSES, *PARALLEL_COMMIT, *READ_PERMITS, *UNKNOWN_OUTCOMES, *SPECIAL_PATHS,
-    *CACHE, *CACHE_STATE, *READ_ONLY, *STOPPED_CLIENTS, *SEPARATION, *TOUR,
+    *CACHE, *CACHE_STATE, *READ_ONLY, *STOPPED_CLIENTS, *RETIREMENT, *SEPARATION, *TOUR,
 ]
