@@ -3,7 +3,7 @@
 use piccolo_resp::client::{Cause, ServerError, abort_cause};
 use piccolo_schema::kv::Reason;
 
-use crate::http::problem::{Kind, Problem};
+use crate::http::problem::{Kind, Problem, Subkind};
 use crate::resp::{self, Token};
 use crate::upstream::answer::{Answer, Failure, is_permission_denied};
 
@@ -25,7 +25,7 @@ pub(super) fn problem_from_answer(answer: Answer) -> Problem {
                 Reason::TooLarge => Kind::BodyTooLarge,
                 Reason::OutOfMemory => Kind::OutOfMemory,
                 Reason::NotServed | Reason::Leaving => Kind::NotServed,
-                Reason::Busy => Kind::Busy,
+                Reason::Busy => return busy_problem(detail.as_bytes()),
                 Reason::WrongType => Kind::WrongType,
                 Reason::Unauthorised if is_permission_denied(&detail) => Kind::Forbidden,
                 Reason::Unauthorised => Kind::BadGateway,
@@ -101,7 +101,7 @@ fn problem_from_error_reply(why: &[u8], default: Kind) -> Problem {
             return Problem::unknown_at_node(String::from_utf8_lossy(why));
         }
         ServerError::ClusterDown | ServerError::Loading => Kind::NotServed,
-        ServerError::Busy | ServerError::Disk | ServerError::ReadOnly => Kind::Busy,
+        ServerError::Busy | ServerError::Disk | ServerError::ReadOnly => return busy_problem(why),
         ServerError::NoPermission { .. } => Kind::Forbidden,
         ServerError::OutOfMemory { .. } => Kind::OutOfMemory,
         _ => default,
@@ -109,9 +109,36 @@ fn problem_from_error_reply(why: &[u8], default: Kind) -> Problem {
     Problem::new(kind, String::from_utf8_lossy(why))
 }
 
+/// The problem of type `busy`, with a title that names the cause.
+fn busy_problem(why: &[u8]) -> Problem {
+    let detail = String::from_utf8_lossy(why);
+    match ServerError::of(why) {
+        ServerError::ReadOnly => Problem::of_subkind(Subkind::ReadOnly, detail),
+        ServerError::Disk => Problem::of_subkind(Subkind::DiskFault, detail),
+        _ => Problem::new(Kind::Busy, detail),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refused_write_keeps_the_type_busy_but_is_titled_by_its_cause() {
+        for (detail, title) in [
+            ("READONLY the cluster is read-only", "Read-only"),
+            ("MISCONF the disk is full", "A disk is full or failing"),
+            ("BUSY too many requests wait", "Overloaded"),
+        ] {
+            let native = Answer::Refused { reason: Reason::Busy, detail: detail.into() };
+            let resp = problem_from_error_reply(detail.as_bytes(), Kind::BadRequest);
+            for problem in [problem_from_answer(native), resp] {
+                let response = String::from_utf8(problem.to_closing_response()).unwrap();
+                let members = format!(r#"problem:busy","title":"{title}","status":503"#);
+                assert!(response.contains(&members), "{response}");
+            }
+        }
+    }
 
     #[test]
     fn only_a_write_can_have_an_unknown_outcome() {

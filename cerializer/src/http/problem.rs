@@ -259,7 +259,7 @@ pub enum Kind {
     NoNode,
     /// No node is known to serve the key at the moment.
     NotServed,
-    /// Overload: a limit on concurrent work is reached.
+    /// A limit on concurrent work is reached, or writes are refused for now.
     Busy,
     /// A node did not answer in time.
     Timeout,
@@ -328,9 +328,13 @@ pub(crate) enum Subkind {
     NoSuchValue,
     Conflict,
     UnsupportedPatch,
+    /// This and [`Self::DiskFault`] have the type `busy`, and only a title of their own.
+    ReadOnly,
+    DiskFault,
 }
 
 impl Subkind {
+    /// Those with a type of their own.
     const ALL: [Self; 3] = [Self::NoSuchValue, Self::Conflict, Self::UnsupportedPatch];
 
     /// The kind with the same status, the name and the title.
@@ -341,6 +345,8 @@ impl Subkind {
             Self::UnsupportedPatch => {
                 (Kind::EncodedBody, "unsupported-patch", "Unsupported patch format")
             }
+            Self::ReadOnly => (Kind::Busy, "busy", "Read-only"),
+            Self::DiskFault => (Kind::Busy, "busy", "A disk is full or failing"),
         }
     }
 }
