@@ -48,7 +48,7 @@ fn the_same_lines_start_restart_and_grow_a_cluster_that_is_watched_from_elsewher
     nodes.clear();
     nodes.extend([2, 3, 1].map(|at| site.start(at)));
     site.run_until_prints(GET, "good day");
-    site.run_until_prints(&STATUS.replace("--check", ""), "db1 is dead: start it again");
+    site.run_until_prints(&STATUS.replace("--check", ""), "db1 is dead");
     let members = site.run_until_prints(&STATUS.replace("status --check", "members"), "dead");
     assert!(!members.contains(":0 "), "{members}");
     nodes.push(site.start(0));

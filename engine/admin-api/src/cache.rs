@@ -14,4 +14,6 @@ pub struct CacheStatus {
     pub has_lease: bool,
     /// The absent members without which no slot can fail over.
     pub awaited: Vec<String>,
+    /// The retired members that would be awaited after a loss of most nodes.
+    pub awaited_after_loss: Vec<String>,
 }

@@ -76,4 +76,7 @@ pub struct Growth {
     pub gain_percent: u32,
     /// The same in words, and why other joins would not help.
     pub text: String,
+    /// Whether memory is short enough for this to matter now.
+    #[serde(default)]
+    pub is_needed: bool,
 }

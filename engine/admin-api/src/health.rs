@@ -6,6 +6,7 @@ use piccolo_schema::ids::Slot;
 use serde::{Deserialize, Serialize};
 
 use crate::cache::CacheStatus;
+use crate::changes::Changes;
 use crate::clock::WrongClock;
 use crate::differences::Difference;
 use crate::forecast::{Growth, Survival};
@@ -18,6 +19,9 @@ use crate::slow_node::SlowNode;
 use crate::status::{
     BootstrapStatus, DiskStatus, LinkDown, MemberState, MovesHealth, NodeHealth, Status,
 };
+
+/// The use of a node's memory limit from which it is time to plan for more capacity.
+const CAPACITY_LOW_FROM_PERCENT: u64 = 70;
 
 /// The reply of `GET /v1/cluster/moves`: the progress of rebalancing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,6 +171,10 @@ pub struct ExtendedClusterReply {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheStatus>,
+    /// What tells a routine change from a fault. Releases up to 0.6.0 do not report it.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<Changes>,
 }
 
 /// The replicas on one node, whether it leads or follows.
@@ -202,7 +210,20 @@ impl ExtendedClusterReply {
             held: BTreeMap::new(),
             growth: None,
             cache: None,
+            changes: None,
         }
+    }
+
+    /// Whether memory is short enough for the nodes that would add capacity to matter.
+    #[doc(hidden)]
+    pub fn is_capacity_low(&self) -> bool {
+        let is_filling = |node: &NodeHealth| {
+            let percent = node.memory_used_bytes.saturating_mul(100);
+            percent.checked_div(node.memory_limit_bytes) >= Some(CAPACITY_LOW_FROM_PERCENT)
+        };
+        self.cluster.nodes.iter().any(is_filling)
+            || !self.shortage.nodes.is_empty()
+            || !self.service.out_of_memory.is_empty()
     }
 
     /// The number of slots that cannot be read through the node.

@@ -20,6 +20,8 @@
 pub mod activity;
 #[doc(hidden)]
 pub mod cache;
+#[doc(hidden)]
+pub mod changes;
 pub mod clock;
 mod deprecated;
 pub mod differences;

@@ -1,7 +1,7 @@
 //! The settings by which a cluster maps keys to slots.
 
 use piccolo_schema::database::Database;
-use piccolo_schema::locator::Locator;
+use piccolo_schema::locator::{KeyGroups, Locator};
 use serde::{Deserialize, Serialize};
 
 /// The settings that were fixed when the cluster was created.
@@ -15,6 +15,13 @@ pub struct LocatorStatus {
 }
 
 impl LocatorStatus {
+    /// Whether these are the settings of a cluster that was created without either flag.
+    #[doc(hidden)]
+    pub fn is_default(&self) -> bool {
+        self.single_slot_databases.is_empty()
+            && KeyGroups::for_job_queues().patterns().eq(&self.key_groups)
+    }
+
     /// The settings of `locator`.
     pub fn of(locator: &Locator) -> Self {
         let databases = locator.single_slot_databases().databases();

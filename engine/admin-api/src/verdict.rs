@@ -1,9 +1,10 @@
 //! Grades a cluster as OK, DEGRADED or DOWN, with advice. `status`, the page and metrics share it.
 
 mod cache;
+mod members;
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_schema::ids::Slot;
 use piccolo_text::plural::{abridged, count_phrase, join_names, names_phrase};
@@ -11,6 +12,7 @@ use piccolo_text::shell::quoted;
 use serde::Serialize;
 
 use crate::cache::CacheStatus;
+use crate::changes::{Changes, DetailedMember};
 use crate::clock::WrongClock;
 use crate::forecast::SPREADING_ADVICE;
 use crate::health::{ClusterReply, ExtendedClusterReply};
@@ -23,6 +25,9 @@ use crate::status::{
 
 /// Maximum slots lacking a replica that migrations can explain. A lost node affects far more.
 const SLOTS_EXCUSED_BY_MIGRATION_MAX: u32 = 128;
+
+/// A lost node affects this many times the slots that stale counts of a rebalancing may explain.
+const LOST_NODE_TO_STALE_COUNT_RATIO: usize = 4;
 
 /// Maximum number of links that one finding names.
 const LINKS_PER_FINDING_MAX: usize = 8;
@@ -41,7 +46,8 @@ pub const TWO_REPLICAS_WARNING: &str = "two replicas have no failover: after a c
 pub enum Grade {
     /// No action is needed.
     Ok,
-    /// Every key can be read, but a node, a replica, memory or a disk is lacking.
+    /// Every key can be read, if only after a failover, but a node, a replica, memory or a disk is
+    /// lacking.
     Degraded,
     /// Some keys, or all, cannot be read.
     Down,
@@ -71,20 +77,242 @@ pub struct Verdict {
     pub findings: Vec<Finding>,
 }
 
+/// What one node knows about its cluster: the input of the findings.
+struct Situation<'a> {
+    cluster: &'a ClusterReply,
+    /// All members, in the states on which advice is based.
+    detailed: Vec<DetailedMember>,
+    /// The same without those that nothing waits for.
+    members: Vec<MemberStatus>,
+    shortage: &'a Shortage,
+    service: &'a ServiceStatus,
+    cache: Option<&'a CacheStatus>,
+    changes: Changes,
+    /// Whether the node reports the details of members.
+    knows_details: bool,
+    nodes_help: bool,
+}
+
 impl ExtendedClusterReply {
     /// Grades the cluster by everything that the node has observed.
     pub fn verdict(&self, members: &[MemberStatus]) -> Verdict {
-        let cache = self.cache.as_ref().filter(|_| self.cluster.cluster.is_some());
+        let members = DetailedMember::all(members, &BTreeMap::new());
+        self.detailed_verdict(&members, self.changes(&members))
+    }
+
+    /// As [`Self::verdict`], but tells restarts from leaves, and retired members from dead ones.
+    #[doc(hidden)]
+    pub fn detailed_verdict(&self, members: &[DetailedMember], changes: Changes) -> Verdict {
         let nodes_help = self.growth.as_ref().is_none_or(|growth| growth.nodes > 0);
-        let (cluster, service) = (&self.cluster, &self.service);
-        Verdict::given_service(cluster, members, &self.shortage, service, cache, nodes_help)
-            .with_service_given(service, nodes_help)
+        let situation = Situation {
+            cache: self.cache.as_ref().filter(|_| self.cluster.cluster.is_some()),
+            changes,
+            knows_details: self.changes.is_some(),
+            nodes_help,
+            ..Situation::new(&self.cluster, members, &self.shortage, &self.service)
+        };
+        situation
+            .verdict()
+            .with_service_given(&self.service, nodes_help)
             .with_refused_nodes(&self.refused_nodes)
             .with_differences(&self.differences, &self.cluster.nodes)
             .with_slow_nodes(&self.slow_disks)
             .with_slow_nodes(&self.slow_nodes)
             .with_wrong_clocks(&self.wrong_clocks)
             .with_replica_warning(self.cluster.copies)
+    }
+}
+
+impl<'a> Situation<'a> {
+    fn new(
+        cluster: &'a ClusterReply,
+        members: &[DetailedMember],
+        shortage: &'a Shortage,
+        service: &'a ServiceStatus,
+    ) -> Self {
+        let effective = |it: &DetailedMember| DetailedMember {
+            status: with_effective_state(cluster, &it.status),
+            details: it.details,
+        };
+        let detailed: Vec<_> = members.iter().map(effective).collect();
+        let counted = detailed.iter().filter(|it| !it.status.lapsed && !it.details.retired);
+        Self {
+            cluster,
+            members: counted.map(|it| it.status.clone()).collect(),
+            detailed,
+            shortage,
+            service,
+            cache: None,
+            changes: Changes::UNKNOWN,
+            knows_details: false,
+            nodes_help: true,
+        }
+    }
+
+    fn verdict(&self) -> Verdict {
+        let Self { cluster, members, service, shortage, .. } = self;
+        let has_lasted = self.changes.has_outage_lasted || service.slots_unreadable > 0;
+        let outage = (self.cache)
+            .and_then(|cache| cache::outage_finding(cache, cluster, members, service))
+            .or_else(|| outage_finding(cluster, members, service, has_lasted));
+        // Without service no node is ready, so readiness is worth showing only during WAL replay.
+        let is_readiness_implied = outage.is_some() && !cluster.nodes.iter().any(|it| it.loading);
+        let is_down =
+            outage.is_some() && !self.changes.is_starting && (has_lasted || !self.can_fail_over());
+        let outage = outage.map(|it| if is_down { it } else { self.failover_finding() });
+        let mut findings = Vec::from_iter(outage);
+        findings.extend(self.node_fault_findings());
+        findings.extend(match self.cache {
+            Some(cache) => self.cache_findings(cache),
+            None => self.absent_member_findings(is_down),
+        });
+        let replicas = self.replicas_finding();
+        let lacks_replicas = replicas.as_ref().is_some_and(|it| it.state > Grade::Ok);
+        let changes = if is_down { Vec::new() } else { self.change_findings(lacks_replicas) };
+        let is_changing = !changes.is_empty();
+        findings.extend(changes);
+        findings.extend(first_few(
+            cluster.nodes.iter().filter_map(|node| memory_finding(node, self.nodes_help)),
+            "are low on memory",
+        ));
+        let caches = cluster.nodes.iter().filter(|node| node.evicts);
+        findings
+            .extend(caches.flat_map(|node| &node.databases).filter_map(database_capacity_finding));
+        findings.extend(replicas);
+        let advice = shortage.memory_advice().into_iter().chain(shortage.zone_advice());
+        findings.extend(advice.map(|text| Grade::Degraded.finding(text)));
+        if !is_readiness_implied {
+            findings.extend(self.readiness_findings(is_changing));
+        }
+        findings.extend(self.former_member_findings());
+        if cluster.moves.paused {
+            findings.push(Grade::Ok.finding("rebalancing is paused until `piccolo moves resume`"));
+        } else if service.are_moves_stalled && cluster.slots_short_of_copies == 0 {
+            let advice = fault_advice(cluster);
+            findings.push(Grade::Ok.finding(format!("rebalancing makes no progress: {advice}")));
+        }
+        Verdict::from_findings(findings)
+    }
+
+    /// Whether the slots that are not served can be expected back within seconds.
+    fn can_fail_over(&self) -> bool {
+        let cluster = self.cluster;
+        let lacks_quorum = match self.cache {
+            Some(cache) => !cache.awaited.is_empty(),
+            None => cluster.copies == 1 || cluster.slots_without_majority > 0,
+        };
+        // A node that has just restarted also counts slots without a quorum, until its links open.
+        (!lacks_quorum || unresponsive_member_names(&self.members).is_empty())
+            && cluster.cluster.is_some()
+            && cluster.links_down.is_empty()
+            && !self.service.are_users_unconfirmed
+            && !cluster.nodes.iter().all(|node| node.loading)
+    }
+
+    /// The findings for the disks, links, shards and flags of running nodes.
+    fn node_fault_findings(&self) -> Vec<Finding> {
+        let cluster = self.cluster;
+        let mut findings = Vec::from_iter(refused_writes_finding(cluster, self.service));
+        findings.extend(describe_down_links(cluster).map(|text| Grade::Degraded.finding(text)));
+        findings.extend(seed_in_other_cluster_finding(cluster));
+        findings.extend(first_few(
+            cluster.nodes.iter().filter_map(disk_finding),
+            "have a disk fault or replay their WAL",
+        ));
+        findings.extend(first_few(
+            cluster.nodes.iter().filter_map(stalled_shard_finding),
+            "have a stalled shard",
+        ));
+        findings.extend(mixed_persistence_finding(cluster));
+        findings
+    }
+
+    /// The members that respond, including those that have not reported yet.
+    fn running_nodes(&self) -> usize {
+        let running = self.members.iter().filter(|member| !member.state.is_silent());
+        running.count().max(self.cluster.nodes.len())
+    }
+
+    /// The finding for slots with too few live replicas, with the likely cause: `Degraded`, or none
+    /// if migrations explain it. A node that neither expects nor remembers other members only gets
+    /// an `Ok` note, if it has no data directory.
+    fn replicas_finding(&self) -> Option<Finding> {
+        let Self { cluster, members, .. } = self;
+        let (count, replicas) = (cluster.slots_short_of_copies, cluster.copies);
+        if count == 0 {
+            return None;
+        }
+        if members.len() == 1 && cluster.founding.is_none() {
+            let text = "a single node without --data-dir: its keys are lost when it exits";
+            return cluster.disk.is_none().then(|| Grade::Ok.finding(text));
+        }
+        (!self.migrations_explain_replica_gap()).then(|| {
+            let (slots, why) = (format_n_slots_have(count), self.explain_replica_gap());
+            Grade::Degraded.finding(format!(
+                "{slots} fewer live replicas than the {replicas} configured: {why}"
+            ))
+        })
+    }
+
+    fn explain_replica_gap(&self) -> String {
+        let Self { cluster, members, shortage, .. } = self;
+        let (replicas, is_stalled) = (cluster.copies as usize, self.service.are_moves_stalled);
+        let stopped = MemberState::Stopped.names_of_members_in_state(members);
+        let absent_members = unresponsive_member_names(members);
+        let is_awaiting_members = !absent_members.is_empty()
+            && (cluster.moves.total.slots_left == 0 || cluster.moves.paused)
+            && !has_disk_fault(cluster);
+        match self.running_nodes() {
+            _ if !cluster.links_down.is_empty() && absent_members.is_empty() => {
+                "the other replicas catch up once the links are repaired".into()
+            }
+            _ if cluster.nodes.iter().any(|node| node.loading) && absent_members.is_empty() => {
+                "more are created once the WAL is replayed".into()
+            }
+            nodes if nodes + stopped.len() < replicas => {
+                let is_lasting = absent_members.is_empty() && !self.changes.is_starting;
+                let advice = if is_lasting { "; add a node, or lower --replicas" } else { "" };
+                format!("only {} available{advice}", count_phrase(nodes, "node is", "nodes are"))
+            }
+            nodes if nodes < replicas => {
+                format!(
+                    "more are created once {} back, or others join",
+                    names_phrase(&abridged(&stopped), "is", "are")
+                )
+            }
+            _ if cluster.moves.total.slots_left > 0 && !is_stalled => {
+                "more are being created".into()
+            }
+            _ if !shortage.is_empty() => "the cluster lacks memory or a zone for more".into(),
+            _ if is_stalled && !is_awaiting_members => {
+                format!("their repair makes no progress; {}", fault_advice(cluster))
+            }
+            _ if absent_members.is_empty() && has_disk_fault(cluster) => fault_advice(cluster),
+            _ if absent_members.is_empty() => "a node has just come or gone".into(),
+            // Replicas are not recreated elsewhere during a restart.
+            _ => {
+                let subject = names_phrase(&abridged(&absent_members), "is", "are");
+                format!(
+                    "more are created once {subject} back, or after --down-grace (default 30 s)"
+                )
+            }
+        }
+    }
+
+    /// Whether the slots short of replicas are few enough to be those that migrate, which should
+    /// not raise an alert. After a member's absence, an incomplete replica is never excused.
+    fn migrations_explain_replica_gap(&self) -> bool {
+        let cluster = self.cluster;
+        let (short, nodes) = (cluster.slots_short_of_copies, cluster.nodes.len());
+        let under_way = cluster.moves.total.slots_left.min(SLOTS_EXCUSED_BY_MIGRATION_MAX);
+        let are_followers_late =
+            short <= under_way && cluster.nodes.iter().all(|it| it.slots_under_replicated == 0);
+        let replicas = usize::from(Slot::COUNT) * cluster.copies as usize;
+        let are_counts_stale = self.changes.is_only_rebalancing
+            && short as usize * nodes * LOST_NODE_TO_STALE_COUNT_RATIO <= replicas;
+        nodes >= cluster.copies as usize
+            && !self.service.are_moves_stalled
+            && (are_followers_late || are_counts_stale)
     }
 }
 
@@ -100,63 +328,8 @@ impl Verdict {
         members: &[MemberStatus],
         shortage: &Shortage,
     ) -> Self {
-        Self::given_service(cluster, members, shortage, &ServiceStatus::default(), None, true)
-    }
-
-    fn given_service(
-        cluster: &ClusterReply,
-        members: &[MemberStatus],
-        shortage: &Shortage,
-        service: &ServiceStatus,
-        cache: Option<&CacheStatus>,
-        nodes_help: bool,
-    ) -> Self {
-        let (past_grace, members): &(Vec<_>, Vec<_>) =
-            &members.iter().map(|of| with_effective_state(cluster, of)).partition(|of| of.lapsed);
-        let outage_finding = cache
-            .and_then(|cache| cache::outage_finding(cache, cluster, members, service))
-            .or_else(|| outage_finding(cluster, members, service));
-        // In an outage no node is ready, so readiness is worth showing only during WAL replay.
-        let is_readiness_implied =
-            outage_finding.is_some() && !cluster.nodes.iter().any(|node| node.loading);
-        let mut findings = Vec::from_iter(outage_finding);
-        findings.extend(refused_writes_finding(cluster, service));
-        findings.extend(describe_down_links(cluster).map(|text| Grade::Degraded.finding(text)));
-        findings.extend(seed_in_other_cluster_finding(cluster));
-        findings.extend(first_few(
-            cluster.nodes.iter().filter_map(disk_finding),
-            "have a disk fault or replay their WAL",
-        ));
-        findings.extend(first_few(
-            cluster.nodes.iter().filter_map(stalled_shard_finding),
-            "have a stalled shard",
-        ));
-        findings.extend(mixed_persistence_finding(cluster));
-        findings.extend(match cache {
-            Some(cache) => cache::findings(cache, cluster, members, service),
-            None => absent_member_findings(cluster, members),
-        });
-        findings.extend(first_few(
-            cluster.nodes.iter().filter_map(|node| memory_finding(node, nodes_help)),
-            "are low on memory",
-        ));
-        let caches = cluster.nodes.iter().filter(|node| node.evicts);
-        findings
-            .extend(caches.flat_map(|node| &node.databases).filter_map(database_capacity_finding));
-        findings.extend(replicas(cluster, members, shortage, service.are_moves_stalled));
-        let advice = shortage.memory_advice().into_iter().chain(shortage.zone_advice());
-        findings.extend(advice.map(|text| Grade::Degraded.finding(text)));
-        if !is_readiness_implied {
-            findings.extend(readiness_findings(cluster));
-        }
-        findings.extend(long_stopped_members_finding(past_grace));
-        if cluster.moves.paused {
-            findings.push(Grade::Ok.finding("rebalancing is paused until `piccolo moves resume`"));
-        } else if service.are_moves_stalled && cluster.slots_short_of_copies == 0 {
-            let advice = fault_advice(cluster);
-            findings.push(Grade::Ok.finding(format!("rebalancing makes no progress: {advice}")));
-        }
-        Self::from_findings(findings)
+        let members = DetailedMember::all(members, &BTreeMap::new());
+        Situation::new(cluster, &members, shortage, &ServiceStatus::default()).verdict()
     }
 
     /// Adds a finding for each wrong clock.
@@ -216,6 +389,7 @@ fn outage_finding(
     cluster: &ClusterReply,
     members: &[MemberStatus],
     service: &ServiceStatus,
+    has_lasted: bool,
 ) -> Option<Finding> {
     let lost = cluster.slots_without_majority;
     let unserved_slots = unserved_slot_count(cluster);
@@ -232,14 +406,14 @@ fn outage_finding(
             (count_phrase(unserved_slots as usize, "slot", "slots"), &cluster.seen_by);
         format!("{name} cannot serve {slots} until the links between the nodes are repaired")
     } else if lost > 0 && cluster.disk.is_some() {
-        describe_slots_awaiting_members(cluster, members)
+        describe_slots_awaiting_members(cluster, members, has_lasted)
     } else if lost > 0 {
         let (slots, outage_advice) =
-            (format_n_slots_have(unserved_slots), outage_advice(cluster, members));
+            (format_n_slots_have(unserved_slots), outage_advice(cluster, members, has_lasted));
         format!("{slots} no quorum, and commands for their keys fail: {outage_advice}")
     } else if unserved_slots > 0 {
         let (slots, outage_advice) =
-            (format_n_slots_have(unserved_slots), outage_advice(cluster, members));
+            (format_n_slots_have(unserved_slots), outage_advice(cluster, members, has_lasted));
         format!("{slots} no leader, and commands for their keys wait: {outage_advice}")
     } else if service.slots_unreadable > 0 {
         let slots = count_phrase(service.slots_unreadable as usize, "slot", "slots");
@@ -304,7 +478,11 @@ fn describe_why_no_cluster_yet(cluster: &ClusterReply, members: &[MemberStatus])
 }
 
 /// Describes slots that wait for a majority of their disks, or for every member in a recovery poll.
-fn describe_slots_awaiting_members(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
+fn describe_slots_awaiting_members(
+    cluster: &ClusterReply,
+    members: &[MemberStatus],
+    has_lasted: bool,
+) -> String {
     let (lost, absent_members) =
         (unserved_slot_count(cluster) as usize, unresponsive_member_names(members));
     if absent_members.is_empty() {
@@ -324,7 +502,7 @@ fn describe_slots_awaiting_members(cluster: &ClusterReply, members: &[MemberStat
         "{} for {}, which may have later writes than the {keys} on live nodes: {}",
         count_phrase(lost, "slot waits", "slots wait"),
         join_names(&abridged(&absent_members)),
-        outage_advice(cluster, members)
+        outage_advice(cluster, members, has_lasted)
     )
 }
 
@@ -339,7 +517,7 @@ fn count_members_not_left(members: &[MemberStatus]) -> usize {
 }
 
 /// Advice on how to make unavailable slots available again.
-fn outage_advice(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
+fn outage_advice(cluster: &ClusterReply, members: &[MemberStatus], has_lasted: bool) -> String {
     let absent_members = unresponsive_member_names(members);
     // Elections need the disks and links of a majority, so waiting may not help.
     let has_fault = has_disk_fault(cluster) || !cluster.links_down.is_empty();
@@ -370,10 +548,14 @@ fn outage_advice(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
     } else {
         String::new()
     };
-    format!(
-        "{first}start {subject}{directories}{doubt}; only if that is impossible, see \
-         `piccolo recover`"
-    )
+    // Recovery removes dead members, and cannot begin while others may only be slow.
+    let has = |state| members.iter().any(|member| member.state == state);
+    let last_resort = if has(MemberState::Dead) && !has(MemberState::Suspect) && has_lasted {
+        "; only if that is impossible, see `piccolo recover`"
+    } else {
+        ""
+    };
+    format!("{first}start {subject}{directories}{doubt}{last_resort}")
 }
 
 /// Returns `member` with the state on which advice is based. A member behind a link that is down is
@@ -429,41 +611,6 @@ fn seed_in_other_cluster_finding(cluster: &ClusterReply) -> Option<Finding> {
     )))
 }
 
-/// `Degraded` findings for suspect members and, only while every slot is served, for dead members,
-/// and for stopped ones if slots lack replicas.
-fn absent_member_findings(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
-    let (dead, silent) = (
-        MemberState::Dead.names_of_members_in_state(members),
-        MemberState::Suspect.names_of_members_in_state(members),
-    );
-    let (stopped, mut findings) =
-        (MemberState::Stopped.names_of_members_in_state(members), Vec::new());
-    // In an outage, its own finding names the absent members, with different advice.
-    let is_served = unserved_slot_count(cluster) == 0;
-    if !dead.is_empty() && is_served {
-        findings.push(format!(
-            "{} again under the same name, or remove it with {}",
-            names_phrase(&abridged(&dead), "is dead: start it", "are dead: start each"),
-            format_piccolo_remove_commands(&dead)
-        ));
-    }
-    if !silent.is_empty() {
-        let subject = names_phrase(&abridged(&silent), "does not answer", "do not answer");
-        findings.push(format!("{subject}: failure detection takes up to about 25 s"));
-    }
-    // If no slot lacks a replica, the stopped node has given its slots away.
-    if !stopped.is_empty() && cluster.slots_short_of_copies > 0 && is_served {
-        let advice = names_phrase(
-            &abridged(&stopped),
-            "is stopped: start it again",
-            "are stopped: start them again",
-        );
-        let commands = format_piccolo_remove_commands(&stopped);
-        findings.push(format!("{advice}, or shrink the cluster with {commands}"));
-    }
-    findings.into_iter().map(|text| Grade::Degraded.finding(text)).collect()
-}
-
 /// The commands that remove these members.
 fn format_piccolo_remove_commands(names: &[String]) -> String {
     if names.len() > REPETITIONS_MAX {
@@ -472,21 +619,6 @@ fn format_piccolo_remove_commands(names: &[String]) -> String {
     let commands: Vec<_> =
         names.iter().map(|name| format!("`piccolo remove {}`", quoted(name))).collect();
     join_names(&commands)
-}
-
-/// An `Ok` finding that advises removing the members stopped for longer than `--down-grace`.
-fn long_stopped_members_finding(past_grace: &[MemberStatus]) -> Option<Finding> {
-    (!past_grace.is_empty()).then(|| {
-        let names = MemberState::Stopped.names_of_members_in_state(past_grace);
-        let (subject, remove_commands) = (
-            names_phrase(&abridged(&names), "has", "have"),
-            format_piccolo_remove_commands(&names),
-        );
-        Grade::Ok.finding(format!(
-            "{subject} been stopped for longer than --down-grace: clean up the member list with \
-             {remove_commands}"
-        ))
-    })
 }
 
 /// A finding if only some of the nodes have a data directory.
@@ -565,97 +697,4 @@ fn database_capacity_finding(database: &WholeDatabase) -> Option<Finding> {
              {SPREADING_ADVICE}"
         ))
     })
-}
-
-/// The finding for slots with too few live replicas, with the likely cause: `Degraded`, or `Ok` if
-/// migrations explain it. A node that neither expects nor remembers other members only gets an `Ok`
-/// note, if it has no data directory.
-fn replicas(
-    cluster: &ClusterReply,
-    members: &[MemberStatus],
-    shortage: &Shortage,
-    is_stalled: bool,
-) -> Option<Finding> {
-    let (count, replicas) = (cluster.slots_short_of_copies, cluster.copies);
-    if count == 0 {
-        return None;
-    }
-    if members.len() == 1 && cluster.founding.is_none() {
-        let text = "a single node without --data-dir: its keys are lost when it exits";
-        return cluster.disk.is_none().then(|| Grade::Ok.finding(text));
-    }
-    let stopped = MemberState::Stopped.names_of_members_in_state(members);
-    let absent_members = unresponsive_member_names(members);
-    let is_awaiting_members = !absent_members.is_empty()
-        && (cluster.moves.total.slots_left == 0 || cluster.moves.paused)
-        && !has_disk_fault(cluster);
-    let why = match cluster.nodes.len() {
-        _ if !cluster.links_down.is_empty() && absent_members.is_empty() => {
-            "the other replicas catch up once the links are repaired".into()
-        }
-        _ if cluster.nodes.iter().any(|node| node.loading) && absent_members.is_empty() => {
-            "more are created once the WAL is replayed".into()
-        }
-        nodes if nodes + stopped.len() < replicas as usize => {
-            let outage_advice =
-                if absent_members.is_empty() { "; add a node, or lower --replicas" } else { "" };
-            format!("only {} available{outage_advice}", count_phrase(nodes, "node is", "nodes are"))
-        }
-        nodes if nodes < replicas as usize => {
-            format!(
-                "more are created once {} back, or others join",
-                names_phrase(&abridged(&stopped), "is", "are")
-            )
-        }
-        _ if cluster.moves.total.slots_left > 0 && !is_stalled => "more are being created".into(),
-        _ if !shortage.is_empty() => "the cluster lacks memory or a zone for more".into(),
-        _ if is_stalled && !is_awaiting_members => {
-            format!("their repair makes no progress; {}", fault_advice(cluster))
-        }
-        _ if absent_members.is_empty() && has_disk_fault(cluster) => fault_advice(cluster),
-        _ if absent_members.is_empty() => {
-            "the membership has just changed; check again in a few seconds".into()
-        }
-        // Replicas are not recreated elsewhere during a restart.
-        _ => {
-            let subject = names_phrase(&abridged(&absent_members), "is", "are");
-            format!("more are created once {subject} back, or after --down-grace (default 30 s)")
-        }
-    };
-    let text = format!(
-        "{} fewer live replicas than the {replicas} configured",
-        format_n_slots_have(count)
-    );
-    let is_excused = !is_stalled && migrations_explain_replica_gap(cluster);
-    let grade = if is_excused { Grade::Ok } else { Grade::Degraded };
-    Some(grade.finding(format!("{text}: {why}")))
-}
-
-/// Whether the slots short of replicas are few enough to be those that migrate, which should not
-/// raise an alert. A replica that is missing or still being copied is never excused.
-fn migrations_explain_replica_gap(cluster: &ClusterReply) -> bool {
-    let under_way = cluster.moves.total.slots_left.min(SLOTS_EXCUSED_BY_MIGRATION_MAX);
-    cluster.nodes.len() >= cluster.copies as usize
-        && cluster.slots_short_of_copies <= under_way
-        && cluster.nodes.iter().all(|node| node.slots_under_replicated == 0)
-}
-
-/// An `Ok` finding each for this node and for the others, if they are not ready. That is OK: a node
-/// that waits for its slots still serves every key.
-fn readiness_findings(cluster: &ClusterReply) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    if !cluster.ready {
-        let why = cluster.not_ready_because.as_deref().unwrap_or("it has only just started");
-        findings.push(Grade::Ok.finding(format!("{} is not ready: {why}", cluster.seen_by)));
-    }
-    let waiting = cluster.nodes.iter().filter(|node| !node.ready && node.name != cluster.seen_by);
-    let waiting: Vec<String> = waiting.map(|node| node.name.clone()).collect();
-    if !waiting.is_empty() {
-        let names = names_phrase(&abridged(&waiting), "is not ready", "are not ready");
-        let moves = cluster.moves.paused || cluster.moves.total.slots_left > 0;
-        let why =
-            if moves { "rebalancing has not finished" } else { "see /readyz on the admin port" };
-        findings.push(Grade::Ok.finding(format!("{names}: {why}")));
-    }
-    findings
 }

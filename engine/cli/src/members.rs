@@ -2,9 +2,11 @@
 
 use std::io::Write;
 
+use piccolo_admin_api::changes::{ALL_MEMBERS_QUERY, DetailedMember};
 use piccolo_admin_api::status::MemberStatus;
 
 use super::error::CliError;
+use super::nodes::Nodes;
 use super::output::Table;
 use super::{QueryFlags, http};
 
@@ -14,13 +16,13 @@ use super::{QueryFlags, http};
 ///
 /// If the request fails, or the output cannot be written.
 pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
-    let members: Vec<MemberStatus> = http::fetch(&flags.admin, "/v1/cluster/members")?;
+    let members: Vec<DetailedMember> = http::fetch(&flags.admin, "/v1/cluster/members")?;
     let mut table =
         Table::new(&["NAME", "STATE", "CLIENT", "PEER", "ADMIN", "SHARDS", "WEIGHT", "ZONE", "ID"]);
-    for member in &members {
+    for DetailedMember { status: member, details } in &members {
         table.row([
             member.name.clone(),
-            member.state.as_str().into(),
+            details.state_word(member.state).into(),
             member.client.clone(),
             member.peer.clone(),
             member.admin.clone(),
@@ -31,4 +33,9 @@ pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
         ]);
     }
     flags.output.write(out, &members, |out| table.write(out))
+}
+
+/// The members that a removal can affect, which include the hidden ones.
+pub(super) fn fetch_all(admin: &Nodes) -> Result<Vec<MemberStatus>, CliError> {
+    http::fetch(admin, &format!("/v1/cluster/members?{ALL_MEMBERS_QUERY}"))
 }

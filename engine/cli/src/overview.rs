@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use piccolo_admin_api::cache::CacheStatus;
+use piccolo_admin_api::changes::{Changes, DetailedMember, OUTAGE_AFTER};
 use piccolo_admin_api::forecast::{Growth, Survival};
 use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply, HeldReplicas};
 use piccolo_admin_api::leaders::{Handover, Home};
 use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
+use piccolo_admin_api::ring::RingReply;
 use piccolo_admin_api::service::ServiceStatus;
-use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
+use piccolo_admin_api::status::{MemberState, NodeHealth, Status};
 use piccolo_admin_api::verdict::{Grade, Verdict};
 use piccolo_schema::ids::Slot;
 use serde::Serialize;
@@ -50,7 +52,7 @@ pub(super) struct ClusterOverview {
     #[serde(skip)]
     pub(super) slots_served: u32,
     #[serde(skip)]
-    members: Vec<MemberStatus>,
+    pub(super) members: Vec<DetailedMember>,
     /// The flags that another command needs to reach the same node.
     #[serde(skip)]
     flags: String,
@@ -59,10 +61,15 @@ pub(super) struct ClusterOverview {
 impl ClusterOverview {
     /// Fetches the state and grades it locally, so that it works with a node of any version.
     pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
-        let reply: ExtendedClusterReply = http::fetch(&flags.admin, "/v1/cluster")?;
-        let members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
+        let mut reply: ExtendedClusterReply = http::fetch(&flags.admin, "/v1/cluster")?;
+        let mut members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
+        let changes = match reply.changes {
+            Some(changes) => changes,
+            None => infer_changes(flags, &mut reply, &mut members)?,
+        };
+        let is_needed = reply.is_capacity_low();
         Ok(Self {
-            verdict: reply.verdict(&members),
+            verdict: reply.detailed_verdict(&members, changes),
             slots_served: u32::from(Slot::COUNT) - reply.slots_unreadable(),
             cluster: reply.cluster,
             service: reply.service,
@@ -70,7 +77,7 @@ impl ClusterOverview {
             security_warnings: reply.security_warnings,
             locator: reply.locator,
             survival: reply.survival,
-            growth: reply.growth,
+            growth: reply.growth.map(|growth| Growth { is_needed, ..growth }),
             cache: reply.cache,
             hints: reply.hints,
             handovers: reply.handovers,
@@ -85,9 +92,9 @@ impl ClusterOverview {
     /// Each member that has not left, with its own health report if it responds.
     pub(super) fn members_with_health(
         &self,
-    ) -> impl Iterator<Item = (&MemberStatus, Option<&NodeHealth>)> {
-        let members = self.members.iter().filter(|member| member.state != MemberState::Left);
-        members.map(|member| (member, self.cluster.nodes.iter().find(|n| n.name == member.name)))
+    ) -> impl Iterator<Item = (&DetailedMember, Option<&NodeHealth>)> {
+        let members = self.members.iter().filter(|it| it.status.state != MemberState::Left);
+        members.map(|it| (it, self.cluster.nodes.iter().find(|node| node.name == it.status.name)))
     }
 
     /// The grade with the most urgent finding, then each other finding on its own line.
@@ -107,6 +114,32 @@ impl ClusterOverview {
         let head = format!("{word}: {}", first.unwrap_or_default());
         texts.fold(head, |lines, text| lines + "\n* " + &text)
     }
+}
+
+/// Finds out by further requests what a node of release 0.6.0 or older does not report.
+fn infer_changes(
+    flags: &QueryFlags,
+    reply: &mut ExtendedClusterReply,
+    members: &mut [DetailedMember],
+) -> Result<Changes, CliError> {
+    let mut changes = reply.changes(members);
+    if !reply.cluster.ready {
+        let node: Status = http::fetch(&flags.admin, "/v1/node")?;
+        changes.is_starting = node.uptime_seconds < OUTAGE_AFTER.as_secs();
+    }
+    let mut dead = members.iter_mut().filter(|it| it.status.state == MemberState::Dead).peekable();
+    if dead.peek().is_some() {
+        // A store keeps a dead member on the ring for the grace period. A cache does not show it.
+        let ring: RingReply = http::fetch(&flags.admin, "/v1/cluster/ring")?;
+        for member in dead {
+            member.details.in_grace_period = reply.cache.is_some()
+                || ring.ranges.iter().any(|range| range.owners.contains(&member.status.name));
+        }
+    }
+    // Such a node takes the stale counts of a leave for missing replicas.
+    let lacks_replicas = reply.cluster.nodes.iter().any(|node| node.slots_under_replicated > 0);
+    reply.survival.take_if(|_| changes.is_only_rebalancing && lacks_replicas);
+    Ok(changes)
 }
 
 /// Appends `flags` to each command in `advice`, so that it can be pasted as is. A node's name may

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use piccolo_admin_api::FORCE_REMOVAL_QUERY;
 use piccolo_admin_api::health::ClusterReply;
-use piccolo_admin_api::status::{MemberState, MemberStatus};
+use piccolo_admin_api::status::MemberState;
 
 use super::deadline::Deadline;
 use super::error::CliError;
@@ -44,7 +44,7 @@ pub struct RemoveFlags {
 /// output cannot be written.
 pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let RemoveFlags { name, force, ask: QueryFlags { admin, output } } = flags;
-    let members = || http::fetch::<Vec<MemberStatus>>(admin, "/v1/cluster/members");
+    let members = || super::members::fetch_all(admin);
     let member = members()?.into_iter().find(|member| member.name == *name);
     // One of two replicas accepts writes alone while the other does not answer.
     let may_lose_writes = member.as_ref().is_some_and(|it| it.state == MemberState::Dead)

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
+use piccolo_admin_api::changes::DetailedMember;
 use piccolo_admin_api::health::ExtendedClusterReply;
 use piccolo_admin_api::leaders::Home;
 use piccolo_admin_api::ring::{ExtendedRingReply, RingReply};
@@ -48,6 +49,9 @@ struct RingView {
 struct NodeShare {
     name: String,
     state: MemberState,
+    /// The state as the table shows it.
+    #[serde(skip)]
+    state_word: &'static str,
     /// Slots that it should lead.
     slots_desired: u32,
     /// Slots that it does lead.
@@ -64,7 +68,7 @@ struct NodeShare {
 pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let ExtendedRingReply { ring, ring_leaders } = http::fetch(&flags.admin, "/v1/cluster/ring")?;
     let slots: Vec<SlotRangeStatus> = http::fetch(&flags.admin, "/v1/cluster/slots")?;
-    let members: Vec<MemberStatus> = http::fetch(&flags.admin, "/v1/cluster/members")?;
+    let members: Vec<DetailedMember> = http::fetch(&flags.admin, "/v1/cluster/members")?;
     let ExtendedClusterReply { cluster, home, .. } = http::fetch(&flags.admin, "/v1/cluster")?;
     let reported =
         |name: &str| cluster.nodes.iter().find(|node| node.name == name).map(|node| node.keys);
@@ -89,7 +93,7 @@ fn fetch_led_key_count(seed: &Nodes, member: &MemberStatus) -> Option<u64> {
 fn compute_node_shares(
     ring: &RingReply,
     slots: &[SlotRangeStatus],
-    members: &[MemberStatus],
+    members: &[DetailedMember],
     keys: impl Fn(&MemberStatus) -> Option<u64>,
 ) -> Vec<NodeShare> {
     let mut desired: BTreeMap<&str, u32> = BTreeMap::new();
@@ -104,9 +108,10 @@ fn compute_node_shares(
             *led.entry(leader).or_default() += slot_count(range.first, range.last);
         }
     }
-    let share = |member: &MemberStatus| NodeShare {
+    let share = |DetailedMember { status: member, details }: &DetailedMember| NodeShare {
         name: member.name.clone(),
         state: member.state,
+        state_word: details.state_word(member.state),
         slots_desired: desired.get(member.name.as_str()).copied().unwrap_or(0),
         slots_led: led.get(member.name.as_str()).copied().unwrap_or(0),
         keys: keys(member),
@@ -144,7 +149,7 @@ fn draw(
         table.row([
             letter(index).to_string(),
             node.name.clone(),
-            node.state.as_str().into(),
+            node.state_word.into(),
             format!("{share:.2} %"),
             node.slots_led.to_string(),
             node.keys.map_or_else(String::new, |keys| keys.to_string()),

@@ -7,10 +7,11 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use piccolo_admin_api::health::{ClusterReply, HeldReplicas};
+use piccolo_admin_api::changes::DetailedMember;
+use piccolo_admin_api::health::HeldReplicas;
 use piccolo_admin_api::leaders::HandoverReason;
 use piccolo_admin_api::service::SERVING_PROBE_PATH;
-use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
+use piccolo_admin_api::status::NodeHealth;
 use piccolo_admin_api::verdict::Grade;
 use piccolo_program::text::escaped;
 use piccolo_program::value::whole;
@@ -45,7 +46,7 @@ pub struct StatusFlags {
 /// The further flags of `piccolo status`: [`StatusFlags`] is released, and cannot get fields.
 #[derive(Args, Debug, Clone, Default)]
 pub struct StatusModeFlags {
-    /// List every member, also of a large cluster
+    /// Show every line, and every member of a large cluster
     #[arg(long)]
     all: bool,
     /// First wait up to this long for the cluster to be OK
@@ -142,7 +143,7 @@ fn draw(
     writeln!(out)?;
     let id = cluster.cluster.as_deref().unwrap_or("none yet");
     writeln!(out, "cluster  {id}, as {} sees it", cluster.seen_by)?;
-    writeln!(out, "members  {}", describe_state_counts(cluster))?;
+    writeln!(out, "members  {}", describe_state_counts(&overview.members))?;
     if !overview.versions.is_empty() {
         writeln!(out, "version  {}", describe_versions(&overview.versions))?;
     }
@@ -174,10 +175,10 @@ fn draw(
             writeln!(out, "         a zone's loss: {}", escaped(&zone.text))?;
         }
     }
-    if let Some(growth) = &overview.growth {
+    if let Some(growth) = overview.growth.as_ref().filter(|it| lists_all || it.is_needed) {
         writeln!(out, "capacity {}", escaped(&growth.text))?;
     }
-    if let Some(locator) = &overview.locator {
+    if let Some(locator) = overview.locator.as_ref().filter(|it| lists_all || !it.is_default()) {
         let (groups, databases) = (list(&locator.key_groups), list(&locator.single_slot_databases));
         writeln!(out, "keys     --key-groups {groups} --single-slot-databases {databases}")?;
     }
@@ -186,27 +187,36 @@ fn draw(
         writeln!(out, "disk     {log} of WAL in {}, {free} free", escaped(&disk.directory))?;
     }
     writeln!(out, "moves    {}\n", describe_progress(&cluster.moves))?;
+    draw_members(overview, lists_all, out)?;
+    draw_databases(overview, out)
+}
+
+fn draw_members(
+    overview: &ClusterOverview,
+    lists_all: bool,
+    out: &mut dyn Write,
+) -> std::io::Result<()> {
     let mut table = Table::new(&[
         "NODE",
         "STATE",
         "READY",
         "SLOTS LED",
-        "HELD",
+        "SLOTS HELD",
         "KEYS LED",
-        "HELD",
+        "KEYS HELD",
         "MEMORY",
         "LIMIT",
     ]);
     let mut members = overview.members_with_health().collect();
     let omitted = if lists_all { 0 } else { summary::select(&mut members) };
     for (member, node) in members {
-        table.row(member_table_row(member, node, node.and(overview.held.get(&member.name))));
+        table.row(member_table_row(member, node, node.and(overview.held.get(&member.status.name))));
     }
     table.write(out)?;
     if omitted > 0 {
-        summary::draw(omitted, &cluster.nodes, out)?;
+        summary::draw(omitted, &overview.cluster.nodes, out)?;
     }
-    draw_databases(overview, out)
+    Ok(())
 }
 
 /// How many nodes run each version, such as "0.4.0 (2), 0.4.1 (1)". A finding names them.
@@ -251,7 +261,7 @@ fn draw_databases(overview: &ClusterOverview, out: &mut dyn Write) -> std::io::R
 }
 
 fn member_table_row(
-    member: &MemberStatus,
+    member: &DetailedMember,
     node: Option<&NodeHealth>,
     held: Option<&HeldReplicas>,
 ) -> [String; 9] {
@@ -261,8 +271,8 @@ fn member_table_row(
         limit => bytes(limit),
     };
     [
-        member.name.clone(),
-        member.state.as_str().into(),
+        member.status.name.clone(),
+        member.state_word().into(),
         cell(|node| if node.ready { "yes" } else { "no" }.into()),
         cell(|node| node.slots_led.to_string()),
         held.map_or_else(String::new, |it| it.slots.to_string()),
@@ -274,9 +284,10 @@ fn member_table_row(
 }
 
 /// How many members are in each state, such as "2 alive, 1 dead".
-fn describe_state_counts(cluster: &ClusterReply) -> String {
-    let count = |state: &MemberState| cluster.members.get(state.as_str()).copied().unwrap_or(0);
-    let present = MemberState::ALL.iter().filter(|state| count(state) > 0);
-    let counts: Vec<String> = present.map(|s| format!("{} {}", count(s), s.as_str())).collect();
+fn describe_state_counts(members: &[DetailedMember]) -> String {
+    let mut sorted: Vec<_> = members.iter().collect();
+    sorted.sort_by_key(|it| (it.details.retired, it.status.state, it.details.stopping));
+    let groups = sorted.chunk_by(|one, other| one.state_word() == other.state_word());
+    let counts: Vec<_> = groups.map(|it| format!("{} {}", it.len(), it[0].state_word())).collect();
     counts.join(", ")
 }

@@ -133,7 +133,7 @@ fn draw(
     for (member, node) in overview.members_with_health() {
         let load = node.and_then(|node| node.load).map(load_cells).unwrap_or_default();
         let storage = node.map(storage_cells).unwrap_or_default();
-        let name_and_state = [member.name.clone(), member.state.as_str().into()];
+        let name_and_state = [member.status.name.clone(), member.state_word().into()];
         table.row(name_and_state.into_iter().chain(load).chain(storage));
     }
     table.write(out)?;

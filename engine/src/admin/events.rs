@@ -1,9 +1,10 @@
 //! Recent cluster events, derived from the differences between consecutive statuses.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::Serialize;
 
+use piccolo_admin_api::changes::MemberDetails;
 use piccolo_admin_api::status::{MemberStatus, Status};
 use piccolo_admin_api::verdict::describe_disk;
 
@@ -24,8 +25,13 @@ pub(super) struct ClusterEventHistory(VecDeque<(u64, String)>);
 impl ClusterEventHistory {
     /// Adds an event for each change of a member, of pending migration, of the rebalancing pause or
     /// of the disk state.
-    pub(super) fn record_changes(&mut self, before: &Status, after: &Status) {
-        let mut texts = describe_member_changes(&before.members, &after.members);
+    pub(super) fn record_changes(
+        &mut self,
+        before: &Status,
+        after: &Status,
+        details: &BTreeMap<String, MemberDetails>,
+    ) {
+        let mut texts = describe_member_changes(&before.members, &after.members, details);
         for topic in [migration_text, rebalancing_pause_text] {
             texts.extend((topic(before) != topic(after)).then(|| topic(after).to_owned()));
         }
@@ -56,7 +62,11 @@ impl ClusterEventHistory {
 
 /// One text for each member that is new, has restarted or has changed state; none for a member that
 /// is no longer listed.
-fn describe_member_changes(before: &[MemberStatus], after: &[MemberStatus]) -> Vec<String> {
+fn describe_member_changes(
+    before: &[MemberStatus],
+    after: &[MemberStatus],
+    details: &BTreeMap<String, MemberDetails>,
+) -> Vec<String> {
     // The common case, which skips the quadratic search below.
     if before == after {
         return Vec::new();
@@ -69,7 +79,9 @@ fn describe_member_changes(before: &[MemberStatus], after: &[MemberStatus]) -> V
             Some(was) if was.state == *state => return None,
             _ => "",
         };
-        Some(format!("{name}{restarted} {verb} {}", state.as_str()))
+        let details = details.get(name).copied().unwrap_or_default();
+        let word = details.state_word(*state);
+        (!details.hidden).then(|| format!("{name}{restarted} {verb} {word}"))
     };
     after.iter().filter_map(change).collect()
 }
@@ -97,14 +109,15 @@ mod tests {
         after.members[0].id = "another".into();
         after.members[1].state = MemberState::Dead;
         after.moves_paused = true;
-        events.record_changes(&status(), &after);
-        events.record_changes(&after, &after);
+        let details = BTreeMap::new();
+        events.record_changes(&status(), &after, &details);
+        events.record_changes(&after, &after, &details);
         let recorded = events.events_with_seconds_ago(after.uptime_seconds + 3);
         let texts: Vec<&str> = recorded.iter().map(|event| event.text.as_str()).collect();
         let restarted = "anna restarted and is alive";
         assert_eq!(texts, ["rebalancing is paused", "ben is dead", restarted]);
         assert_eq!(recorded[0].seconds_ago, 3);
-        (0..EVENTS_MAX).for_each(|_| events.record_changes(&after, &status()));
+        (0..EVENTS_MAX).for_each(|_| events.record_changes(&after, &status(), &details));
         assert_eq!((events.0.len(), events.0[0].1.as_str()), (EVENTS_MAX, "rebalancing resumed"));
     }
 }

@@ -7,7 +7,7 @@ mod growth;
 mod leave;
 mod survival;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{AddAssign, RangeInclusive};
 
 use piccolo_admin_api::shortage::PLACEMENT_PERCENT_MAX;
@@ -29,6 +29,10 @@ pub(super) struct Forecast<'a> {
     is_cache: bool,
     /// Whether replicas are elsewhere than in the target placement.
     has_misplaced_replicas: bool,
+    /// Whether the counts of slots that lack a replica only reflect migrations.
+    is_only_rebalancing: bool,
+    /// The names of the absent members that nothing waits for.
+    former_members: BTreeSet<&'a String>,
 }
 
 /// A running member.
@@ -96,9 +100,24 @@ impl<'a> Forecast<'a> {
         }
         let has_misplaced_replicas = !diagnostics.shortage.nodes.is_empty()
             || nodes.iter().any(|it| it.health.moves.slots_left > 0);
-        let are_workers_vetoed = diagnostics.are_workers_vetoed;
-        let is_cache = diagnostics.cache.is_some();
-        Self { status, nodes, ranges, sizes, are_workers_vetoed, is_cache, has_misplaced_replicas }
+        let is_retired = |name| diagnostics.member_details.get(name).is_some_and(|it| it.retired);
+        let former = status.members.iter().filter(|it| it.lapsed || is_retired(&it.name));
+        Self {
+            status,
+            nodes,
+            ranges,
+            sizes,
+            are_workers_vetoed: diagnostics.are_workers_vetoed,
+            is_cache: diagnostics.cache.is_some(),
+            has_misplaced_replicas,
+            is_only_rebalancing: diagnostics.changes.is_some_and(|it| it.is_only_rebalancing),
+            former_members: former.map(|it| &it.name).collect(),
+        }
+    }
+
+    /// The members, without the absent ones that nothing waits for.
+    fn counted_members(&self) -> impl Iterator<Item = &'a MemberStatus> {
+        self.status.members.iter().filter(|it| !self.former_members.contains(&it.name))
     }
 
     fn replicas(&self) -> usize {

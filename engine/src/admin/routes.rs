@@ -2,6 +2,8 @@
 
 use hyper::body::Body;
 use hyper::{Method, Request, StatusCode};
+use piccolo_admin_api::changes::{ALL_MEMBERS_QUERY, DetailedMember};
+use piccolo_admin_api::forecast::Growth;
 use piccolo_admin_api::health::{ExtendedClusterReply, ExtendedMovesReply, MovesReply};
 use piccolo_admin_api::identity::IDENTITY_PATH;
 use piccolo_admin_api::leave::{CANCEL_PATH, DEPARTURE_PATH, START_PATH};
@@ -155,7 +157,9 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/v1/cluster" => {
             let forecast = Forecast::of(status, &diagnostics);
             let mut reply = diagnostics.into_cluster_reply(status);
-            (reply.survival, reply.growth) = (forecast.survival(), forecast.growth());
+            let is_needed = reply.is_capacity_low();
+            reply.survival = forecast.survival();
+            reply.growth = forecast.growth().map(|growth| Growth { is_needed, ..growth });
             reply.hints.extend(metrics.hints());
             json(ok, &reply)
         }
@@ -166,12 +170,13 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/v1/cluster/events" => json(ok, &view.events()),
         "/v1/cluster/health" => {
             let growth = Forecast::of(status, &diagnostics).growth_if_slots_are_large();
-            let mut reply = diagnostics.into_cluster_reply(status);
-            reply.growth = growth;
-            json(ok, &reply.verdict(&status.members))
+            json(ok, &diagnostics.into_verdict(status, growth).0)
         }
         "/v1/cluster/forecast" => leave::forecast(query, status, &diagnostics),
-        "/v1/cluster/members" => json(ok, &status.members),
+        "/v1/cluster/members" if query == Some(ALL_MEMBERS_QUERY) => {
+            json(ok, &DetailedMember::all(&status.members, &diagnostics.member_details))
+        }
+        "/v1/cluster/members" => json(ok, &diagnostics.listed_members(status)),
         "/v1/cluster/moves" => {
             let moves = MovesReply::of(status);
             json(ok, &ExtendedMovesReply { moves, missing: diagnostics.missing })

@@ -6,8 +6,10 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use piccolo_admin_api::cache::CacheStatus;
+use piccolo_admin_api::changes::{Changes, DetailedMember, MemberDetails};
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::Difference;
+use piccolo_admin_api::forecast::Growth;
 use piccolo_admin_api::health::{ExtendedClusterReply, HeldReplicas, MissingReplicas};
 use piccolo_admin_api::leaders::Home;
 use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
@@ -17,6 +19,7 @@ use piccolo_admin_api::service::{ServiceStatus, Unavailable};
 use piccolo_admin_api::shortage::Shortage;
 use piccolo_admin_api::slow_node::{SlowCause, SlowNode};
 use piccolo_admin_api::status::Status;
+use piccolo_admin_api::verdict::Verdict;
 use piccolo_core::node::Handovers;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
@@ -84,12 +87,36 @@ pub(crate) struct Diagnostics {
     /// This node's largest replica and its bytes, while memory is short.
     pub(crate) largest_slot: Option<(Slot, u64)>,
     pub(crate) cache: Option<CacheStatus>,
+    /// `None` until the reactor has published a status.
+    pub(crate) changes: Option<Changes>,
+    pub(crate) member_details: BTreeMap<String, MemberDetails>,
 }
 
 impl Diagnostics {
+    /// The members that lists and metrics show.
+    pub(super) fn listed_members(&self, status: &Status) -> Vec<DetailedMember> {
+        DetailedMember::listed(&status.members, &self.member_details)
+    }
+
+    /// The reply of `GET /v1/cluster/health`, and the reply that it is based on.
+    pub(super) fn into_verdict(
+        self,
+        status: &Status,
+        growth: Option<Growth>,
+    ) -> (Verdict, ExtendedClusterReply) {
+        let members = self.listed_members(status);
+        let mut reply = self.into_cluster_reply(status);
+        reply.growth = growth;
+        (reply.detailed_verdict(&members, reply.changes(&members)), reply)
+    }
+
     /// The reply of `GET /v1/cluster`, without forecasts and load hints, which no verdict needs.
     pub(super) fn into_cluster_reply(self, status: &Status) -> ExtendedClusterReply {
+        let listed = self.listed_members(status);
         let mut reply = ExtendedClusterReply::of(status, self.security_warnings);
+        for (state, count) in &mut reply.cluster.members {
+            *count = listed.iter().filter(|it| it.status.state.as_str() == state).count() as u32;
+        }
         (reply.service, reply.shared_slot) = (self.service, self.shared_slot);
         reply.locator = self.locator.as_ref().map(LocatorStatus::of);
         reply.wrong_clocks = self.wrong_clocks;
@@ -101,7 +128,7 @@ impl Diagnostics {
         reply.hints.extend(self.local_reads_obstacle);
         (reply.home, reply.held) = (self.home, self.held);
         reply.refused_nodes = self.refused_nodes;
-        reply.cache = self.cache;
+        (reply.cache, reply.changes) = (self.cache, self.changes);
         reply
     }
 }
@@ -138,8 +165,15 @@ impl View {
     /// Adds the changes up to `status` to the event history, without showing `status`.
     pub(crate) fn record_events(&self, status: Arc<Status>) {
         let published = &mut *self.published.write().unwrap_or_else(PoisonError::into_inner);
-        published.events.record_changes(&published.events_base, &status);
+        let details = &published.diagnostics.member_details;
+        published.events.record_changes(&published.events_base, &status, details);
         published.events_base = status;
+    }
+
+    /// Replaces the details by which the next events describe members.
+    pub(crate) fn set_member_details(&self, details: BTreeMap<String, MemberDetails>) {
+        let published = &mut *self.published.write().unwrap_or_else(PoisonError::into_inner);
+        published.diagnostics.member_details = details;
     }
 
     /// Adds the event that leaders have gathered on `home`, or no longer do.

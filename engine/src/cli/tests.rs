@@ -49,6 +49,7 @@ fn status() -> Status {
     Status {
         cluster: Some("c1".into()),
         majority: true,
+        uptime_seconds: 60,
         name: "anna".into(),
         id: "id of anna".into(),
         members: vec![member("anna", "c1"), member("ben", "c2")],

@@ -136,6 +136,20 @@ async function listsTheProblemsOfAHundredMembersFirst(page) {
   await tab.close();
 }
 
+async function showsAReplacedMemberWithoutAWarning(page) {
+  const tab = await page.context().newPage();
+  await tab.route("**/v1/cluster/members", async (route) => {
+    const members = await (await route.fetch()).json();
+    const former = { ...members[0], name: "former", state: "dead", retired: true, replaced: true };
+    await route.fulfill({ json: [...members, former] });
+  });
+  await tab.goto(url(2));
+  await sees(tab, "#members .state.soft", "retired");
+  await sees(tab, "#totals", "Nodes up3 of 3");
+  await tab.unrouteAll({ behavior: "ignoreErrors" });
+  await tab.close();
+}
+
 async function findsKeysAndShowsThemAsText(page) {
   for (const key of ["<img src=x> & 100% +\u00e9#", "user:1000"]) {
     await type(page, "Where is this key?", key);
@@ -196,7 +210,7 @@ async function showsAFourthJoiningAndPausesItsMoves(page) {
   await press(page, "Pause");
   await sees(page, "#moves", "paused");
   await sees(page, "#events", "rebalancing is paused");
-  await sees(page, "#verdict", /OK\s*All is well\.node-4 is not ready/);
+  await sees(page, "#verdict", /OK\s*Every key is served\.node-4 is joining/);
   await photograph(page, "light", "light", 1280);
 }
 
@@ -244,6 +258,7 @@ const STEPS = [
   showsNoRateOfANodeWithoutClients,
   keepsColoursWhenAMemberIsAdded,
   listsTheProblemsOfAHundredMembersFirst,
+  showsAReplacedMemberWithoutAWarning,
   findsKeysAndShowsThemAsText,
   showsSlowCommandsWithoutTheirWords,
   showsHitsErrorsAndHotKeysAsText,

@@ -2,7 +2,8 @@
 
 use piccolo_text::plural::{abridged, count_phrase, join_names, names_phrase};
 
-use super::{Finding, Grade, format_piccolo_remove_commands, unresponsive_member_names};
+use super::members::phrase;
+use super::{Finding, Grade, Situation, format_piccolo_remove_commands, unresponsive_member_names};
 use crate::cache::CacheStatus;
 use crate::health::ClusterReply;
 use crate::service::ServiceStatus;
@@ -33,18 +34,64 @@ pub(super) fn outage_finding(
     Some(Grade::Down.finding(format!("{slots} not served: {advice}")))
 }
 
-/// The absent members, unless the finding of an outage covers them, and what the cache lacks.
-pub(super) fn findings(
-    cache: &CacheStatus,
-    cluster: &ClusterReply,
-    members: &[MemberStatus],
-    service: &ServiceStatus,
-) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    if cluster.slots_unreadable(service) == 0 {
-        let texts = awaited_advice(cache).map_or_else(|| describe_absent(members), |it| vec![it]);
-        findings.extend(texts.into_iter().map(|text| Grade::Degraded.finding(text)));
+impl Situation<'_> {
+    /// The absent members, unless the finding of an outage or a failover covers them, and what the
+    /// cache lacks.
+    pub(super) fn cache_findings(&self, cache: &CacheStatus) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if self.cluster.slots_unreadable(self.service) == 0 {
+            let advice = awaited_advice(cache).filter(|_| !self.changes.is_starting);
+            let texts = advice.map_or_else(|| self.describe_absent_cache_nodes(), |it| vec![it]);
+            findings.extend(texts.into_iter().map(|text| Grade::Degraded.finding(text)));
+        }
+        findings.extend(self.awaited_after_loss_finding(cache));
+        findings.extend(configuration_findings(cache, self.cluster));
+        findings
     }
+
+    /// This also names replaced and hidden members, since they would still cost an outage. The
+    /// grade stays `Ok`, because scripts wait for that.
+    fn awaited_after_loss_finding(&self, cache: &CacheStatus) -> Option<Finding> {
+        let names = &cache.awaited_after_loss;
+        let subject = phrase(names, "has retired", "have retired")?;
+        let (them, commands) =
+            (if names.len() == 1 { "it" } else { "them" }, format_piccolo_remove_commands(names));
+        let cure = if self.changes.can_retire {
+            "give every node a --members-dir"
+        } else {
+            "finish the upgrade to 0.7.0"
+        };
+        cache.awaited.is_empty().then(|| {
+            Grade::Ok.finding(format!(
+                "{subject}, but after a loss of most nodes the cache would wait for {them}: use \
+                 {commands}, or {cure}"
+            ))
+        })
+    }
+
+    fn describe_absent_cache_nodes(&self) -> Vec<String> {
+        let dead = self.names(|it| it.status.state == MemberState::Dead && !it.details.retired);
+        let is_recent = self.detailed.iter().any(|it| it.details.in_grace_period);
+        let dead = phrase(&dead, "is dead", "are dead").map(|subject| {
+            let sequel = if self.changes.can_retire {
+                "a member that does not return within --down-grace retires by itself".to_owned()
+            } else if is_recent {
+                "a dead member stays listed until it returns or is removed".to_owned()
+            } else {
+                let them = if dead.len() == 1 { "it" } else { "them" };
+                format!("start {them} again, or use {}", format_piccolo_remove_commands(&dead))
+            };
+            format!("{subject}, so the cache has less memory: {sequel}")
+        });
+        let suspect = MemberState::Suspect.names_of_members_in_state(&self.members);
+        let suspect = phrase(&suspect, "does not answer", "do not answer")
+            .map(|it| format!("{it}: the other nodes serve all slots, without the lost keys"));
+        dead.into_iter().chain(suspect).collect()
+    }
+}
+
+fn configuration_findings(cache: &CacheStatus, cluster: &ClusterReply) -> Vec<Finding> {
+    let mut findings = Vec::new();
     if (1..FAILOVER_NODES_MIN).contains(&cache.active_nodes) {
         findings.push(Grade::Ok.finding(format!(
             "failover needs three nodes, and this cache has {}: after a crash, that node's slots \
@@ -72,23 +119,4 @@ fn awaited_advice(cache: &CacheStatus) -> Option<String> {
             join_names(&abridged(&cache.awaited))
         )
     })
-}
-
-fn describe_absent(members: &[MemberStatus]) -> Vec<String> {
-    let [dead, suspect] =
-        [MemberState::Dead, MemberState::Suspect].map(|it| it.names_of_members_in_state(members));
-    let mut texts = Vec::new();
-    if !dead.is_empty() {
-        texts.push(format!(
-            "{}, so the cache has less memory: start {} again, or use {}",
-            names_phrase(&abridged(&dead), "is dead", "are dead"),
-            if dead.len() == 1 { "it" } else { "them" },
-            format_piccolo_remove_commands(&dead)
-        ));
-    }
-    if !suspect.is_empty() {
-        let subject = names_phrase(&abridged(&suspect), "does not answer", "do not answer");
-        texts.push(format!("{subject}: the other nodes serve all slots, without the lost keys"));
-    }
-    texts
 }

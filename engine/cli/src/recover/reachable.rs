@@ -27,7 +27,7 @@ enum Found {
 /// Fails if one of the `dead` members answers.
 pub(super) fn refuse_if_running(admin: &Nodes, dead: &[String]) -> Result<(), CliError> {
     let asked: Status = http::fetch(admin, "/v1/node")?;
-    let members: Vec<MemberStatus> = http::fetch(admin, "/v1/cluster/members")?;
+    let members = crate::members::fetch_all(admin)?;
     let IdentifiableMembers { identifiable } = http::fetch(admin, "/v1/cluster/recovery")?;
     let uses_tls = admin.endpoint()?.1.is_some();
     let probes: Vec<_> = (members.iter().filter(|member| dead.contains(&member.name)))

@@ -45,6 +45,7 @@ fn view() -> RingView {
         member("ben", MemberState::Dead),
         member("cleo", MemberState::Alive),
     ];
+    let members = DetailedMember::all(&members, &BTreeMap::new());
     let keys = |member: &MemberStatus| (member.name != "ben").then_some(1234);
     RingView {
         nodes: compute_node_shares(&ring, &slots, &members, keys),

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::io::Write;
 
-use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
+use piccolo_admin_api::changes::DetailedMember;
+use piccolo_admin_api::status::{MemberState, NodeHealth};
 
 use crate::output::{Table, bytes};
 
@@ -14,17 +15,24 @@ const MEMBERS_LISTED_MAX: usize = 16;
 const MEMBERS_SELECTED: usize = 10;
 
 /// Keeps the members of a large cluster that need attention most, and returns how many it omits.
-pub(super) fn select(members: &mut Vec<(&MemberStatus, Option<&NodeHealth>)>) -> usize {
+pub(super) fn select(members: &mut Vec<(&DetailedMember, Option<&NodeHealth>)>) -> usize {
     if members.len() <= MEMBERS_LISTED_MAX {
         return 0;
     }
     members.sort_by_key(|(member, node)| {
-        node.map(|node| {
+        let rank = node.map(|node| {
             let has_fault = node.stalled || node.loading || node.disk_trouble.is_some();
             let used = node.memory_used_bytes;
             let percent = used.saturating_mul(100).checked_div(node.memory_limit_bytes);
-            Reverse((has_fault, member.state != MemberState::Alive, !node.ready, percent, used))
-        })
+            Reverse((
+                has_fault,
+                member.status.state != MemberState::Alive,
+                !node.ready,
+                percent,
+                used,
+            ))
+        });
+        (member.details.replaced, rank)
     });
     members.drain(MEMBERS_SELECTED..).count()
 }

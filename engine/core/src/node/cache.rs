@@ -84,6 +84,7 @@ impl NodeState {
             is_active: list.contains(self.me()),
             has_lease: shared.lease_end() > self.last_tick,
             awaited: awaited.map(|member| member.name.clone()).collect(),
+            awaited_after_loss: Vec::new(),
         })
     }
 

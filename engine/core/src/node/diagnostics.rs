@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use piccolo_admin_api::cache::CacheStatus;
+use piccolo_admin_api::changes::{Changes, MemberDetails};
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::Difference;
 use piccolo_admin_api::health::{HeldReplicas, MissingReplicas};
@@ -26,7 +27,32 @@ impl Node {
     /// `None` unless the node runs with `--cache`.
     #[doc(hidden)]
     pub fn cache_status(&self) -> Option<CacheStatus> {
-        self.state.cache_status()
+        let awaited_after_loss =
+            self.retired_members_awaited_after_loss().map(str::to_owned).collect();
+        Some(CacheStatus { awaited_after_loss, ..self.state.cache_status()? })
+    }
+
+    /// What tells a routine change from a fault that lasts.
+    #[doc(hidden)]
+    pub fn changes(&self) -> Changes {
+        self.service.changes.changes(&self.state)
+    }
+
+    /// What the states of the members do not say, by name.
+    #[doc(hidden)]
+    pub fn member_details(&self) -> BTreeMap<String, MemberDetails> {
+        let details = |member: &Member| match self.retirement_of(member) {
+            Some(retirement) => MemberDetails {
+                retired: true,
+                replaced: retirement.is_replaced,
+                hidden: retirement.is_hidden,
+                ..MemberDetails::default()
+            },
+            None => self.service.changes.details(&self.state, member),
+        };
+        let all = self.members().map(|member| (&member.name, details(member)));
+        let special = all.filter(|(_, it)| *it != MemberDetails::default());
+        special.map(|(name, details)| (name.clone(), details)).collect()
     }
 
     /// The reads and writes that fail through this node, by the leaders' reports.

@@ -1,5 +1,7 @@
 //! The service that this node's clients get. Status, probes and metrics all derive from it.
 
+mod changes;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use piccolo_gossip::{Member, NodeReport, State};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
+use self::changes::ChangeTracker;
 use super::NodeState;
 use super::links::Links;
 use super::progress::StallDetector;
@@ -29,6 +32,7 @@ const OOM_REPORT_TIME: Duration = Duration::from_secs(5);
 pub(super) struct Service {
     slots: SlotCounts,
     moves: StallDetector,
+    pub(super) changes: ChangeTracker,
     /// When a slot was last unreadable, or most were unwritable.
     lacked_slots_at: Moment,
     /// Since when a peer has served all slots while this node does not reach some.
@@ -100,6 +104,7 @@ impl Service {
         let reports: BTreeMap<NodeId, &NodeReport> =
             reachable_reports(state, links).map(|(member, report)| (member.id, report)).collect();
         self.slots = SlotCounts::of(shards, &reports);
+        self.changes.observe(state, now, &reports, self.slots.leaderless > 0);
         // A stalled shard does not forward commands either.
         self.slots.unreadable = self.slots.unreadable.max(links.stalled_slots);
         let replicas = state.target.placement.replicas();
@@ -128,6 +133,8 @@ impl Service {
 /// The cluster's slots, counted by what clients get through this node.
 #[derive(Debug, Default)]
 struct SlotCounts {
+    /// Slots whose leader is unknown or does not respond, for however short a time.
+    leaderless: u64,
     /// Slots whose leader is unknown, or gets no requests from this node.
     unreached: u64,
     /// Those, and the slots that their leaders do not serve.
@@ -169,6 +176,9 @@ impl SlotCounts {
         // A relay of an older release passes on requests, but no reports.
         let relayed = shards.iter().flat_map(|it| &it.links).filter(|link| link.is_relayed);
         counts.serving += relayed.filter_map(|it| reached_by_leader.remove(&it.node)).sum::<u64>();
+        counts.leaderless = reached_by_leader.values().sum::<u64>()
+            + counts.unreached
+            + shards.sum(|it| it.unrouted_slots);
         let unserved = counts.unreadable.max(shards.sum(|it| it.unrouted_slots));
         counts.serving = counts.serving.min(u64::from(Slot::COUNT).saturating_sub(unserved));
         counts

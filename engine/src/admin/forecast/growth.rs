@@ -51,8 +51,7 @@ impl Forecast<'_> {
     /// `None` without a cluster, and while a member is absent or leaving.
     pub(in crate::admin) fn growth(&self) -> Option<Growth> {
         self.status.cluster.as_ref()?;
-        let mut members = self.status.members.iter();
-        if !members.all(|it| matches!(it.state, Alive | Joining | Left) || it.lapsed) {
+        if !self.counted_members().all(|it| matches!(it.state, Alive | Joining | Left)) {
             return None;
         }
         let mut layout = self.layout()?;
@@ -217,6 +216,6 @@ fn describe(Growth { nodes, zones, gain_percent, .. }: &Growth, reason: Option<S
         format!(" ({})", join_names(&abridged(&parts)))
     };
     let reason = reason.map(|it| format!("; {it}")).unwrap_or_default();
-    let nodes = count_phrase(*nodes, "node", "nodes");
-    format!("for about {gain_percent} % more data, add {nodes}{zones}{reason}")
+    let nodes = count_phrase(*nodes, "more node", "more nodes");
+    format!("{nodes}{zones} would raise it by about {gain_percent} %{reason}")
 }

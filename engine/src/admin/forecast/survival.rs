@@ -126,10 +126,10 @@ impl<'a> Topology<'a> {
             }
         }
         let owners = forecast.status.ring.iter().map(|range| range.owners.len()).max()?;
-        let members = forecast.status.members.iter();
-        let absent = members.filter(|it| matches!(it.state, Stopped | Dead) && !it.lapsed).count();
+        let members = forecast.counted_members();
+        let absent = members.filter(|it| matches!(it.state, Stopped | Dead)).count();
         let voters = forecast.replicas().min(owners + absent);
-        let members = forecast.status.members.iter().filter(|it| it.weight > 0 && !it.lapsed);
+        let members = forecast.counted_members().filter(|it| it.weight > 0);
         let holders = members.filter(|it| !matches!(it.state, Leaving | Left));
         let zone_limit = zone_limit(holders.map(|it| it.zone.as_str()), forecast.replicas());
         (owners > 0).then_some(Self { forecast, zones, ranges_by_node, voters, zone_limit })
@@ -146,7 +146,8 @@ impl<'a> Topology<'a> {
         };
         let affected: Vec<_> = affected.into_iter().map(without_lost).collect();
         // The target placement does not show the replicas that are missing now; their leader does.
-        let lacks_one = lost.iter().any(|&node| nodes[node].health.slots_under_replicated > 0);
+        let lacks_one = !self.forecast.is_only_rebalancing
+            && lost.iter().any(|&node| nodes[node].health.slots_under_replicated > 0);
         let fewest = lacks_one.then(|| self.voters.saturating_sub(2));
         let mut remaining = affected.iter().map(|range| self.usable(&range.owners)).chain(fewest);
         let loses_majority = remaining.any(|count| 2 * count <= self.voters);

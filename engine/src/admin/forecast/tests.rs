@@ -234,11 +234,12 @@ fn growth(status: &Status) -> Growth {
 #[test]
 fn the_advice_names_the_nodes_to_add_and_the_joins_that_do_not_help() {
     for (zones, advice) in [
-        ("-", "21 % more data, add 3 nodes; up to 3 nodes add no room"),
-        ("---", "21 % more data, add 1 node"),
-        ("abc", "add 3 nodes (1 in zone a, 1 in zone b and 1 in zone c); each zone holds every"),
-        ("aabc", "add 2 nodes (1 in zone b and 1 in zone c);"),
-        ("aabbc", "82 % more data, add 1 node (1 in zone c);"),
+        ("-", "3 more nodes would raise it by about 21 %; up to 3 nodes add no room"),
+        ("---", "1 more node would raise it by about 21 %"),
+        ("abc", "3 more nodes (1 in zone a, 1 in zone b and 1 in zone c) would"),
+        ("abc", "%; each zone holds every key"),
+        ("aabc", "2 more nodes (1 in zone b and 1 in zone c) would"),
+        ("aabbc", "1 more node (1 in zone c) would raise it by about 82 %;"),
     ] {
         let text = growth(&cluster(zones, 50)).text;
         assert!(text.contains(advice), "{zones}: {text}");
@@ -309,8 +310,11 @@ fn cache(zones: &str) -> Status {
 
 #[test]
 fn each_node_of_a_cache_adds_all_its_memory() {
-    assert_eq!(growth(&cache("-")).text, "for about 100 % more data, add 1 node");
-    assert_eq!(growth(&cache("aab")).text, "for about 33 % more data, add 1 node (1 in zone b)");
+    assert_eq!(growth(&cache("-")).text, "1 more node would raise it by about 100 %");
+    assert_eq!(
+        growth(&cache("aab")).text,
+        "1 more node (1 in zone b) would raise it by about 33 %"
+    );
 }
 
 #[test]

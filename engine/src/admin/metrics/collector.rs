@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use piccolo_admin_api::cache::CacheStatus;
+use piccolo_admin_api::changes::{DetailedMember, MemberDetails};
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::{Difference, VERSION};
 use piccolo_admin_api::health::{ExtendedClusterReply, MovesReply};
 use piccolo_admin_api::leaders::{Home, HomeReason};
 use piccolo_admin_api::status::{MemberState, Status};
+use piccolo_admin_api::verdict::Grade;
 use piccolo_command as command;
 use piccolo_command::acl::DenialReason;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
@@ -78,7 +80,9 @@ impl NodeCollector {
         add_gossip_metrics(&status.counts.gossip, &mut out);
         let help = "Running nodes that are refused their names because of their data directories.";
         out.gauge("piccolo_gossip_refused_nodes", help).set(diagnostics.refused_nodes.len() as u64);
-        add_verdict_metrics(&status, &diagnostics.into_cluster_reply(&status), &mut out);
+        add_member_metrics(&diagnostics.listed_members(&status), &mut out);
+        let (verdict, reply) = diagnostics.into_verdict(&status, None);
+        add_verdict_metrics(&status, verdict.state, &reply, &mut out);
         add_tls_metrics(&self.tls, &mut out);
         add_process_metrics(&mut out);
         out
@@ -100,9 +104,29 @@ fn sum(shards: &[SharedCounters], field: impl Fn(&SharedCounters) -> &Gauge) -> 
     shards.iter().map(|shard| field(shard).get()).sum()
 }
 
-fn add_verdict_metrics(status: &Status, reply: &ExtendedClusterReply, out: &mut Families) {
+fn add_member_metrics(members: &[DetailedMember], out: &mut Families) {
+    let count = |state: MemberState, matches: fn(MemberDetails) -> bool| {
+        let such = members.iter().filter(|it| it.status.state == state && matches(it.details));
+        (state.as_str(), such.count() as u64)
+    };
+    let help = "Members of the cluster as this node sees them, itself included.";
+    out.gauge("piccolo_cluster_members", help)
+        .set_by("state", MemberState::ALL.map(|state| count(state, |_| true)));
+    let absent = [MemberState::Dead, MemberState::Stopped];
+    out.gauge("piccolo_cluster_retired_members", "Members that have retired.")
+        .set_by("state", absent.map(|state| count(state, |it| it.retired)));
+    out.gauge("piccolo_cluster_replaced_members", "Retired members that a join has replaced.")
+        .set_by("state", absent.map(|state| count(state, |it| it.replaced)));
+}
+
+fn add_verdict_metrics(
+    status: &Status,
+    grade: Grade,
+    reply: &ExtendedClusterReply,
+    out: &mut Families,
+) {
     let help = "The state that piccolo status shows at this node: 0 OK, 1 DEGRADED, 2 DOWN.";
-    out.gauge("piccolo_cluster_state", help).set(reply.verdict(&status.members).state as u64);
+    out.gauge("piccolo_cluster_state", help).set(grade as u64);
     let help = "Slots of the cluster that cannot be read through this node.";
     out.gauge("piccolo_cluster_unreadable_slots", help).set(reply.slots_unreadable().into());
     let help = "Slots of the cluster that cannot be written through this node, apart from OOM.";
@@ -355,7 +379,7 @@ fn add_node_metrics(status: &Status, out: &mut Families) {
     out.gauge("piccolo_ready", help).set(u64::from(status.ready));
 }
 
-/// Adds rebalancing state, slots with a dead leader, lease grants, members and the ring digest.
+/// Adds rebalancing state, slots with a dead leader, lease grants and the ring digest.
 fn add_cluster_metrics(status: &Status, out: &mut Families) {
     let moves = MovesReply::of(status);
     let help = "1 if an operator has paused rebalancing in the cluster, else 0.";
@@ -368,10 +392,6 @@ fn add_cluster_metrics(status: &Status, out: &mut Families) {
     out.gauge("piccolo_slots_led_by_the_dead", help).set(status.slots_led_by_the_dead().into());
     let help = "Other nodes that currently grant this node a lease.";
     out.gauge("piccolo_supporters", help).set(status.counts.supporters as u64);
-    let help = "Members of the cluster as this node sees them, itself included.";
-    let count = |state| status.members.iter().filter(|member| member.state == state).count() as u64;
-    out.gauge("piccolo_cluster_members", help)
-        .set_by("state", MemberState::ALL.map(|state| (state.as_str(), count(state))));
     let help = "A 48-bit hash of the ring; equal on nodes that agree on placement.";
     out.gauge("piccolo_cluster_ring_digest", help)
         .set(ring_digest_top_48_bits(&status.ring_digest));

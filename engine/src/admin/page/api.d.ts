@@ -31,7 +31,7 @@ interface ClusterReply {
   locator?: { key_groups: string[]; single_slot_databases: number[] };
   shared_slot?: { leader: string; keys: number; bytes: number };
   cache?: { active_nodes: number };
-  growth?: { text: string };
+  growth?: { text: string; is_needed?: boolean };
   survival?: { node: { text: string }; zone: { text: string } | null; worker?: { text: string } };
   cluster: string | null;
   seen_by: string;
@@ -127,6 +127,9 @@ type MemberState =
 interface MemberStatus {
   name: string;
   state: MemberState;
+  stopping?: boolean;
+  retired?: boolean;
+  replaced?: boolean;
   client: string;
   admin: string;
   zone: string;

@@ -25,7 +25,7 @@ type Child = Node | string | false | 0 | null | undefined;
 type Content = Child | Child[];
 
 /** What a badge can show. */
-type State = Grade | MemberState | DiskState | "UNKNOWN" | "paused";
+type State = Grade | MemberState | DiskState | "UNKNOWN" | "paused" | "stopping" | "retired";
 
 /** The replies to one round of requests. */
 interface Survey {

@@ -10,9 +10,12 @@ const LIST_ROWS_SHOWN = 6;
 // A cluster with more members than the first number lists only as many as the second.
 const [MEMBERS_LISTED_MAX, MEMBERS_SELECTED] = [16, 10];
 // Color is never the only cue: each has a symbol and a word.
-const SIGNS = { good: "\u25cf", warn: "\u25b2", bad: "\u2715" };
+const SIGNS = { good: "\u25cf", warn: "\u25b2", bad: "\u2715", soft: "\u25cb" };
 /** @type {Partial<Record<State, keyof typeof SIGNS>>} */
-const TONES = { OK: "good", alive: "good", well: "good", DOWN: "bad", dead: "bad", failing: "bad" };
+const TONES = {
+  OK: "good", alive: "good", well: "good", DOWN: "bad", dead: "bad", failing: "bad",
+  retired: "soft",
+};
 /** @type {(state: State) => keyof typeof SIGNS} */
 const toneOf = (state) => TONES[state] ?? "warn";
 /** @type {(state: State) => Element} */
@@ -21,6 +24,12 @@ const badge = (state) =>
 
 /** @type {(member: MemberStatus) => boolean} */
 const isDown = ({ state }) => state === "dead" || state === "stopped";
+
+/** @type {(member: MemberStatus) => State} */
+function stateOf({ state, stopping, retired }) {
+  if (retired) return "retired";
+  return stopping ? "stopping" : state;
+}
 
 /** @type {(state: State, texts: string[]) => void} */
 function drawVerdict(state, texts) {
@@ -45,20 +54,20 @@ function drawHealth({ cluster, health }) {
     const reason = HOME_REASONS.get(cluster.home.reason) ?? "that saves round trips";
     texts.push(`Leaders are gathered on ${cluster.home.node}, because ${reason}.`);
   }
-  const summary = cluster.copies === 2 ? "Every key is served." : "All is well.";
+  const summary = health.findings.length ? "Every key is served." : "All is well.";
   drawVerdict(health.state, health.state === "OK" ? [summary, ...texts] : texts);
   const id = cluster.cluster?.slice(0, 8) ?? "not found yet";
   show("origin", `${cluster.cache ? "Cache" : "Cluster"} ${id}, as ${cluster.seen_by} sees it`);
   const losses = Object.entries(cluster.survival ?? {}).flatMap(([kind, loss]) =>
     loss ? [`Survives a ${kind}'s loss: ${loss.text}.`] : []);
-  const growth = cluster.growth ? [`Capacity: ${cluster.growth.text}.`] : [];
+  const growth = cluster.growth?.is_needed ? [`Capacity: ${cluster.growth.text}.`] : [];
   show("survival", [...losses, ...growth].join(" "));
 }
 
 /** @type {(seen: Survey, samples: Sample[]) => void} */
 function drawLoad({ cluster: { nodes, copies, moves, cache }, members }, samples) {
   const totals = {
-    "Nodes up": `${nodes.length} of ${members.length}`,
+    "Nodes up": `${nodes.length} of ${members.filter((of) => !of.replaced).length}`,
     "Operations/s": count(latestOf(samples).rate),
     "Worst p99": latency(latestOf(samples).p99),
     // Nodes report at different times, so a migrating slot may be counted twice or not at all.
@@ -138,9 +147,9 @@ function drawHotSlots({ hot_slots }) {
 function problemsFirst(members, nodes) {
   const byName = new Map(nodes.map((node) => [node.name, node]));
   /** @type {(member: MemberStatus) => number} */
-  const rank = ({ name, state }) => {
+  const rank = ({ name, state, replaced }) => {
     const node = byName.get(name);
-    if (!node) return 0;
+    if (!node) return replaced ? members.length : 0;
     const hasFault = node.stalled || node.loading || node.disk_trouble;
     const isFull = node.memory_used_bytes >= 0.9 * (node.memory_limit_bytes || Infinity);
     return 1 + [hasFault, state !== "alive", !node.ready, isFull, true].findIndex(Boolean);
@@ -150,8 +159,8 @@ function problemsFirst(members, nodes) {
 
 /** @type {(members: MemberStatus[], nodes: NodeHealth[]) => string} */
 function summarize(members, nodes) {
-  const states = [...new Set(members.map(({ state }) => state))].sort()
-    .map((state) => `${members.filter((of) => of.state === state).length} ${state}`);
+  const states = [...new Set(members.map(stateOf))].sort()
+    .map((state) => `${members.filter((of) => stateOf(of) === state).length} ${state}`);
   /** @type {(values: number[], format: typeof count) => string} */
   const range = (values, format) =>
     `${format(Math.min(...values))} to ${format(Math.max(...values))}`;
@@ -194,9 +203,10 @@ function nameCell({ name, client, zone }, chosen) {
 }
 
 /** @type {(member: MemberStatus) => Child[]} */
-function stateCell({ name, state }) {
+function stateCell(member) {
+  const { name, state } = member;
   const removal = { "data-remove": name, "aria-label": `Remove ${name}` };
-  return [badge(state), state === "dead" && html("button", removal, "Remove")];
+  return [badge(stateOf(member)), state === "dead" && html("button", removal, "Remove")];
 }
 
 /** @type {(node: NodeHealth, held?: HeldReplicas) => string[]} */

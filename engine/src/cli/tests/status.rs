@@ -1,11 +1,14 @@
 use piccolo_admin_api::Status;
 use piccolo_admin_api::cache::CacheStatus;
-use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::changes::{Changes, MemberDetails};
+use piccolo_admin_api::health::{ClusterReply, HeldReplicas};
 use piccolo_admin_api::status::{
-    BootstrapStatus, DiskState, DiskStatus, LinkDown, MemberState, MovesHealth, WholeDatabase,
+    BootstrapStatus, DiskState, DiskStatus, LinkDown, MemberState, MemberStatus, MovesHealth,
+    NodeHealth, WholeDatabase,
 };
 use piccolo_cli::Output;
 use piccolo_cli::status::{StatusFlags, run};
+use piccolo_schema::locator::{KeyGroups, Locator, SingleSlotDatabases};
 
 use super::{changing_node, healthy, node, query_flags, shown, unreplicated};
 use crate::admin::Diagnostics;
@@ -63,7 +66,7 @@ fn each_state_has_its_word_and_its_exit_code() {
     check(|s| (s.nodes[0].loading, s.slots[0].leader) = (true, None), 4, "DOWN: keys are still");
     check(|s| s.slots[0].leader = None, 4, "DOWN: 16384 slots have no leader");
     check(|s| s.cluster = None, 4, "DOWN: anna has found no cluster: start");
-    check(|s| (s.cluster, s.members) = (None, Vec::new()), 4, "DOWN: anna is starting: wait\n\n");
+    check(|s| (s.cluster, s.members) = (None, Vec::new()), 3, "DEGRADED: anna is starting");
     let founding = |s: &mut Status| {
         (s.cluster, s.founding) =
             (None, Some(BootstrapStatus { expected: 3, found: vec!["ben".into()] }));
@@ -102,12 +105,10 @@ fn a_cluster_that_is_well_fits_on_one_screen() {
          slots    16384 of 16384 led\n\
          replicas 2 configured\n\
          survives a node's loss: no, slots would have no majority without anna\n\
-         capacity for about 36 % more data, add 2 nodes; up to 2 nodes add no room, since each \
-         holds every key\n\
          moves    none in progress\n\n\
-         NODE  STATE  READY  SLOTS LED  HELD  KEYS LED  HELD  MEMORY   LIMIT\n\
-         anna  alive  yes    8192       -     10        -     3.0 MiB  -\n\
-         ben   alive  yes    8192       -     10        -     3.0 MiB  -\n"
+         NODE  STATE  READY  SLOTS LED  SLOTS HELD  KEYS LED  KEYS HELD  MEMORY   LIMIT\n\
+         anna  alive  yes    8192       -           10        -          3.0 MiB  -\n\
+         ben   alive  yes    8192       -           10        -          3.0 MiB  -\n"
     );
     let (_, json) = run_status(healthy(), Output::Json, false, true);
     assert!(json.contains(r#""state": "OK""#), "{json}");
@@ -131,7 +132,9 @@ fn a_lost_majority_comes_first_and_says_what_to_do() {
     assert_eq!(lines[1], "", "that nobody is ready is no news");
     assert!(text.contains("\nmembers  1 alive, 1 dead\nslots    0 of 16384 led\n"), "{text}");
     assert!(
-        text.ends_with("\nben   dead   -      -          -     -         -     -        -\n"),
+        text.ends_with(
+            "\nben   dead   -      -          -           -         -          -        -\n"
+        ),
         "{text}"
     );
 }
@@ -197,12 +200,12 @@ fn a_stopped_member_is_expected_back() {
     restarting.slots[0].leader = Some("anna".into());
     (restarting.nodes[0].slots_led, restarting.nodes[0].slots_short_of_copies) = (16384, 16384);
     let text = status_text(restarting);
-    let advice = "start it again, or shrink the cluster with `piccolo remove ben --admin ADDR`";
-    assert!(text.starts_with(&format!("DEGRADED: ben is stopped: {advice}\n")), "{text}");
+    let first_line = "DEGRADED: ben is stopped, and expected to restart within --down-grace\n";
+    assert!(text.starts_with(first_line), "{text}");
     let awaited = "than the 2 configured: more are created once ben is back, or others join\n";
     assert!(text.contains(awaited), "{text}");
     assert!(text.contains("\nmembers  1 alive, 1 stopped\n"), "{text}");
-    let row = "\nben   stopped  -      -          -     -         -     -        -\n";
+    let row = "\nben   stopped  -      -          -           -         -          -        -\n";
     assert!(text.ends_with(row), "{text}");
 }
 
@@ -210,7 +213,7 @@ fn a_stopped_member_is_expected_back() {
 fn missing_replicas_name_the_members_that_may_come_back() {
     for (state, advice) in [
         (MemberState::Stopped, "more are created once cleo is back, or after"),
-        (MemberState::Left, "the membership has just changed"),
+        (MemberState::Left, "a node has just come or gone"),
     ] {
         let mut status = healthy();
         let mut third = status.members[1].clone();
@@ -235,9 +238,9 @@ fn the_report_of_an_unresponsive_node_is_not_counted() {
     silent.members[1].state = MemberState::Suspect;
     silent.nodes[0].slots_led = 16384;
     let text = status_text(silent);
-    assert!(text.starts_with("DEGRADED: ben does not answer: failure detection"), "{text}");
+    assert!(text.starts_with("DEGRADED: ben does not answer: the failover is done"), "{text}");
     assert!(text.contains("\nslots    16384 of 16384 led\n"), "{text}");
-    let row = "\nben   suspect  -      -          -     -         -     -        -\n";
+    let row = "\nben   suspect  -      -          -           -         -          -        -\n";
     assert!(text.ends_with(row), "{text}");
 }
 
@@ -338,7 +341,8 @@ fn a_hundred_nodes_fit_on_one_screen_with_problems_first() {
 fn cache_text(status: Status, active_nodes: usize, awaited: &[&str]) -> String {
     let (address, _handle, _requests, view) = changing_node(status);
     let awaited = awaited.iter().map(ToString::to_string).collect();
-    let cache = Some(CacheStatus { active_nodes, is_active: true, has_lease: true, awaited });
+    let active = CacheStatus { is_active: true, has_lease: true, ..CacheStatus::default() };
+    let cache = Some(CacheStatus { active_nodes, awaited, ..active });
     view.publish_diagnostics(Diagnostics { cache, ..Diagnostics::default() });
     let flags = StatusFlags { ask: query_flags(&address, Output::Table), check: false };
     shown(|out| run(&flags, false, out).map(drop))
@@ -375,4 +379,158 @@ fn the_advice_about_a_dead_node_of_a_cache_depends_on_whether_it_is_awaited() {
         let text = cache_text(status.clone(), 3, awaited);
         assert!(text.starts_with(first_line) && !text.contains("recover"), "{text}");
     }
+}
+
+/// The status of three nodes with three replicas, of which ben has this state and these details.
+fn text_with(
+    state: MemberState,
+    details: MemberDetails,
+    changes: Option<Changes>,
+    change: impl FnOnce(&mut Status, &mut Diagnostics),
+) -> String {
+    let mut status = Status { copies: 3, ..healthy() };
+    status.members.push(MemberStatus { name: "cleo".into(), ..status.members[0].clone() });
+    status.nodes.push(NodeHealth { name: "cleo".into(), ..status.nodes[0].clone() });
+    (status.members[1].state, status.slots[0].leader) = (state, Some("anna".into()));
+    status.nodes.retain(|node| node.name != "ben" || !state.is_silent());
+    let mut diagnostics = Diagnostics {
+        changes,
+        member_details: [("ben".into(), details)].into(),
+        held: [("anna".into(), HeldReplicas { slots: 16384, keys: 20 })].into(),
+        ..Diagnostics::default()
+    };
+    change(&mut status, &mut diagnostics);
+    let (address, _handle, _requests, view) = changing_node(status);
+    view.publish_diagnostics(diagnostics);
+    let flags = StatusFlags { ask: query_flags(&address, Output::Table), check: false };
+    shown(|out| run(&flags, false, out).map(drop)).replace(&address, "ADDR")
+}
+
+const CURRENT: Changes = Changes {
+    is_starting: false,
+    has_outage_lasted: false,
+    is_only_rebalancing: false,
+    can_retire: true,
+};
+
+/// A node of release 0.6.0 reports no changes.
+#[test]
+fn a_failover_is_degraded_until_its_commands_have_waited_too_long() {
+    for changes in [Some(CURRENT), None] {
+        let text = |slots_unreadable| {
+            text_with(MemberState::Suspect, MemberDetails::default(), changes, |status, it| {
+                (status.slots[0].leader, status.nodes[0].slots_led) = (Some("ben".into()), 8000);
+                it.service.slots_unreadable = slots_unreadable;
+            })
+        };
+        let failover = "DEGRADED: failover in progress: ben does not answer, and 192 slots still \
+                        wait for a new leader\n\n";
+        assert!(text(0).starts_with(failover), "{}", text(0));
+        assert!(text(192).starts_with("DOWN: ") && !text(192).contains("recover"), "{}", text(192));
+    }
+}
+
+#[test]
+fn a_dead_member_gets_advice_only_once_waiting_does_not_help() {
+    let text = |in_grace_period, copies| {
+        let details = MemberDetails { in_grace_period, ..MemberDetails::default() };
+        let text = text_with(MemberState::Dead, details, Some(CURRENT), |it, _| it.copies = copies);
+        text.lines().next().unwrap().to_owned()
+    };
+    for (text, has_advice) in
+        [(text(true, 3), false), (text(false, 1), false), (text(false, 3), true)]
+    {
+        assert!(text.starts_with("DEGRADED: ben is dead") && !text.contains("remove"), "{text}");
+        assert!(text.contains("retires by itself"), "{text}");
+        assert_eq!(text.contains("add a node"), has_advice, "{text}");
+    }
+}
+
+#[test]
+fn an_older_node_shows_a_grace_period_by_its_ring() {
+    let text = text_with(MemberState::Dead, MemberDetails::default(), None, |status, _| {
+        status.ring[0].owners.push("ben".into());
+    });
+    assert!(text.starts_with("DEGRADED: ben is dead: a member that does not return"), "{text}");
+    assert!(!text.contains("`piccolo") && !text.contains("retires"), "{text}");
+}
+
+#[test]
+fn a_member_that_has_not_reported_yet_is_no_reason_to_add_a_node() {
+    let details = MemberDetails { restarted: true, ..MemberDetails::default() };
+    let text = text_with(MemberState::Joining, details, Some(CURRENT), |status, _| {
+        status.nodes.remove(1);
+        status.nodes[0].slots_short_of_copies = 8192;
+    });
+    assert!(text.starts_with("DEGRADED: ben has restarted, and is catching up\n"), "{text}");
+    assert!(!text.contains("--replicas"), "{text}");
+}
+
+#[test]
+fn stale_counts_are_excused_in_a_leave_but_not_after_an_absence() {
+    let rebalancing = Changes { is_only_rebalancing: true, ..CURRENT };
+    for (changes, short, beginning) in [
+        (Some(rebalancing), 400, "OK: every key is served\n* ben is leaving: 1 of 4 slots moved\n"),
+        (None, 400, "OK: every key is served\n* ben is leaving or stopping: 1 of 4 slots moved\n"),
+        (Some(rebalancing), 8192, "DEGRADED: 8192 slots have fewer live replicas"),
+        (Some(CURRENT), 400, "DEGRADED: 400 slots have fewer live replicas"),
+    ] {
+        let text = text_with(MemberState::Leaving, MemberDetails::default(), changes, |it, _| {
+            let anna = &mut it.nodes[0];
+            (anna.slots_short_of_copies, anna.slots_under_replicated) = (short, short);
+            (anna.moves.slots_done, anna.moves.slots_left) = (1, 3);
+        });
+        assert!(text.starts_with(beginning), "{text}");
+    }
+}
+
+#[test]
+fn a_node_that_only_stops_is_not_called_leaving() {
+    let details = MemberDetails { stopping: true, ..MemberDetails::default() };
+    let text = text_with(MemberState::Leaving, details, Some(CURRENT), |_, _| {});
+    assert!(text.starts_with("DEGRADED: ben is stopping for a restart\n"), "{text}");
+    assert!(text.contains("members  2 alive, 1 stopping\n") && !text.contains("leaving"), "{text}");
+}
+
+#[test]
+fn a_retired_member_is_a_warning_until_it_is_replaced_and_is_listed_until_it_is_hidden() {
+    let text = |replaced, hidden| {
+        let details = MemberDetails { retired: true, replaced, hidden, ..MemberDetails::default() };
+        text_with(MemberState::Dead, details, Some(CURRENT), |_, _| {})
+    };
+    let (warned, replaced, hidden) = (text(false, false), text(true, false), text(false, true));
+    assert!(warned.starts_with("DEGRADED: ben has retired without a replacement"), "{warned}");
+    assert!(replaced.starts_with("OK: all is well\n"), "{replaced}");
+    assert!(replaced.contains("members  2 alive, 1 retired\n"), "{replaced}");
+    assert!(replaced.contains("\nben   retired  ") && !replaced.contains("dead"), "{replaced}");
+    assert!(hidden.starts_with("OK: all is well\n") && !hidden.contains("ben"), "{hidden}");
+}
+
+#[test]
+fn a_cache_warns_even_of_a_hidden_member_that_it_would_await() {
+    let details =
+        MemberDetails { retired: true, replaced: true, hidden: true, ..MemberDetails::default() };
+    let text = text_with(MemberState::Dead, details, Some(CURRENT), |status, it| {
+        let awaited_after_loss = vec!["ben".into()];
+        status.copies = 1;
+        it.cache = Some(CacheStatus { awaited_after_loss, ..CacheStatus::default() });
+    });
+    let beginning = "OK: every key is served\n* ben has retired, but after a loss of most nodes \
+                     the cache would wait for it: use `piccolo remove ben --admin ADDR`, or give \
+                     every node a --members-dir\n";
+    assert!(text.starts_with(beginning), "{text}");
+}
+
+#[test]
+fn capacity_and_key_groups_are_shown_once_they_matter() {
+    let text = |limit: u64, key_groups: KeyGroups| {
+        text_with(MemberState::Alive, MemberDetails::default(), Some(CURRENT), |status, it| {
+            status.nodes.iter_mut().for_each(|node| node.memory_limit_bytes = limit << 20);
+            it.locator = Some(Locator::new(key_groups, SingleSlotDatabases::default()));
+        })
+    };
+    let plain = text(5, KeyGroups::for_job_queues());
+    assert!(!plain.contains("\ncapacity ") && !plain.contains("--key-groups"), "{plain}");
+    let special = text(4, KeyGroups::NONE);
+    assert!(special.contains("\ncapacity ") && special.contains("--key-groups none"), "{special}");
 }

@@ -88,6 +88,7 @@ impl StatusPublisher {
             if let Some(wal) = wal.filter(|wal| wal.persistence == Persistence::Keys) {
                 self.add_disk_status(&mut outline, wal);
             }
+            self.view.set_member_details(node.member_details());
             self.view.record_events(Arc::new(outline));
         }
     }
@@ -138,6 +139,8 @@ impl StatusPublisher {
             shared_slot: admin_status::shared_slot(node),
             largest_slot: admin_status::largest_slot(&self.shard_counters),
             cache: node.cache_status(),
+            changes: Some(node.changes()),
+            member_details: node.member_details(),
         });
         self.view.publish(status);
     }
