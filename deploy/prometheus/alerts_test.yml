@@ -214,7 +214,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: piccolo}
             exp_annotations:
-              summary: "Dead nodes: 1. Start them again, or see `piccolo remove`"
+              summary: "Dead nodes: 1. Start them again, or add nodes in their place"
       - {eval_time: 15m, alertname: PiccoloUnseen}
       - eval_time: 28m
         alertname: PiccoloUnseen
@@ -225,6 +225,23 @@ tests:
           - exp_labels: {severity: warning, job: piccolo, instance: c}
             exp_annotations:
               summary: "c does not answer Prometheus: see `piccolo status`"
+
+  # Two members are dead. A join replaces one in the fifth minute, and the other in the tenth.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_cluster_members{job="piccolo", instance="a", state="dead"}', values: 2x15}
+      - series: piccolo_cluster_replaced_members{job="piccolo", instance="a", state="dead"}
+        values: 0x4 1x4 2x5
+      - series: piccolo_cluster_replaced_members{job="piccolo", instance="a", state="stopped"}
+        values: 1x15
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: PiccoloNodeDead
+        exp_alerts:
+          - exp_labels: {severity: warning, job: piccolo}
+            exp_annotations:
+              summary: "Dead nodes: 1. Start them again, or add nodes in their place"
+      - {eval_time: 12m, alertname: PiccoloNodeDead}
 
   # Database 16 has no room left on a node that evicts, 17 has half of it, 18 has no limit.
   - interval: 1m

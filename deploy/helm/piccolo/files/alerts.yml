@@ -11,14 +11,16 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Prometheus cannot scrape any node: all are down or unreachable"
-      # Keeps firing after re-replication: a restore of the directories would wait for the dead
-      # node.
+      # Keeps firing after a member has retired, until a join replaces it. Releases up to 0.6.0 do
+      # not count replaced members.
       - alert: PiccoloNodeDead
-        expr: max by (job) (piccolo_cluster_members{state="dead"}) > 0
+        expr: >-
+          max by (job) (piccolo_cluster_members{state="dead"} - piccolo_cluster_replaced_members
+            or piccolo_cluster_members{state="dead"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Dead nodes: {{ $value }}. Start them again, or see `piccolo remove`"
+          summary: "Dead nodes: {{ $value }}. Start them again, or add nodes in their place"
       - alert: PiccoloNodeRefused
         expr: max by (job) (piccolo_gossip_refused_nodes) > 0
         for: 1m
