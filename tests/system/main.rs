@@ -71,6 +71,7 @@ mod security;
 mod server_commands;
 mod shard_counts;
 mod standalone;
+mod status;
 mod three_machines;
 mod tls;
 mod top;

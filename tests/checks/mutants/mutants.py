@@ -1199,6 +1199,23 @@ RETIREMENT = [
            operating("retirement::each_join")),
 ]
 
+VERDICT = "engine/admin-api/src/verdict"
+REPLACED = operating("each_join_ends_the_warning_of_one_retired_member")
+
+STATUS = [
+    Mutant("a replaced member is still a warning", VERDICT + "/members.rs",
+           "it.details.retired && !it.details.replaced &&", "it.details.retired &&", REPLACED),
+    Mutant("a retired member is no warning before a join", NODE + "diagnostics.rs",
+           "replaced: retirement.is_replaced,", "replaced: true,", REPLACED),
+    Mutant("a hidden member is listed", "engine/admin-api/src/changes.rs",
+           "listed.retain(|member| !member.details.hidden);", "listed.retain(|_| true);",
+           operating("a_hidden_member_raises_no_warning")),
+    Mutant("a cache does not warn of a member that it would await", VERDICT + "/cache.rs",
+           "findings.extend(self.awaited_after_loss_finding(cache));",
+           "_ = self.awaited_after_loss_finding(cache);",
+           operating("a_cache_without_directories_warns")),
+]
+
 # The tour's other exercises use mutants from above: see tests/tour/exercises.py.
 TOUR = [
     Mutant("a client that closes inside a command stays", SHARD + "clients/connection.rs",
@@ -1290,5 +1307,6 @@ SEPARATION = [
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
     *DIFFS, *BATCHES, *PASSES, *PARALLEL_COMMIT, *READ_PERMITS, *UNKNOWN_OUTCOMES, *SPECIAL_PATHS,
-    *CACHE, *CACHE_STATE, *READ_ONLY, *STOPPED_CLIENTS, *RETIREMENT, *SEPARATION, *TOUR,
+    *CACHE, *CACHE_STATE, *READ_ONLY, *STOPPED_CLIENTS, *RETIREMENT, *SEPARATION, *STATUS,
+    *TOUR,
 ]
