@@ -6,14 +6,12 @@ mod service;
 pub(super) mod slot_count;
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot, Version};
 use piccolo_schema::slot_message::Config;
 use piccolo_schema::time::Moment;
-use piccolo_store::prefetch_slice;
 use piccolo_store::slot_set::SlotSet;
 
 use crate::interface::report::CensusCounts;
@@ -25,9 +23,6 @@ use service::ServiceCount;
 
 /// The number of parts in which a shard's slots are scanned, each about a millisecond.
 const PARTS_PER_SCAN: usize = 16;
-
-/// The replicas whose cache misses overlap. Those misses are most of the cost of a scan.
-const PREFETCHED_SLOTS: usize = 16;
 
 /// Time between two parts.
 const SCAN_PART_INTERVAL: Duration = Duration::from_millis(5);
@@ -131,9 +126,7 @@ impl Census {
             self.next_part_at = now + SCAN_PART_INTERVAL;
             let end = end_of_part(slots, env, begin);
             for slot_index in begin..end {
-                if (slot_index - begin).is_multiple_of(PREFETCHED_SLOTS) {
-                    prefetch(slots, slot_index..end.min(slot_index + PREFETCHED_SLOTS));
-                }
+                slots.prefetch_for_scan(slot_index);
                 self.count_replicas(slots, env, slot_index, &reachable_nodes);
                 let slot = slots.slot_at(slot_index);
                 self.service.count(slots, env, slot);
@@ -223,12 +216,6 @@ fn end_of_part(slots: &Replicas, env: &ShardEnv, begin: usize) -> usize {
     let count = slots.local_slots.len();
     let counts = |index: &usize| !env.peers.are_many() || slots.local_slots[*index].group.is_some();
     (begin..count).filter(counts).nth(count.div_ceil(PARTS_PER_SCAN)).unwrap_or(count)
-}
-
-fn prefetch(slots: &Replicas, slot_indices: Range<usize>) {
-    slots.prefetch_replicas(slot_indices.clone());
-    let groups = slots.local_slots[slot_indices].iter().filter_map(|it| it.group.as_deref());
-    groups.for_each(|group| prefetch_slice(&group.config().voters));
 }
 
 /// Whether a majority of the group's voters is reachable.

@@ -73,6 +73,7 @@ impl<O: Observer> Replicas<O> {
             instances.iter().any(|new| new != listed && new.directory() == listed.directory())
         };
         for (slot_index, slot) in self.partition.slots().enumerate() {
+            self.prefetch_for_scan(slot_index);
             if self.unreplicated.contains(slot) {
                 continue;
             }

@@ -305,6 +305,7 @@ impl<O: Observer> Replicas<O> {
     /// migration check, and those that are not idle for retransmission.
     pub(crate) fn mark_all_for_check(&mut self, env: &ShardEnv) {
         for (slot_index, slot) in self.partition.slots().enumerate() {
+            self.prefetch_for_scan(slot_index);
             let is_alone = self.unreplicated.contains(slot);
             self.pending_checks
                 .slots_to_check_for_migration
@@ -338,6 +339,7 @@ impl<O: Observer> Replicas<O> {
     /// After a new link to `node`, both ends exchange their positions in the slots that they share.
     fn exchange_positions(&mut self, env: &mut ShardEnv, node: NodeId) {
         for slot_index in 0..self.local_slots.len() {
+            self.prefetch_for_scan(slot_index);
             if self.local_slots[slot_index].group.as_ref().is_none_or(|group| group.is_alone()) {
                 continue;
             }

@@ -110,6 +110,18 @@ impl<O: Observer> Replicas<O> {
         std::hint::black_box(groups.fold(0, |all, group| all ^ group.prefetch()));
     }
 
+    /// Call for each index of a scan over the replicas, most of whose cost is cache misses.
+    pub(crate) fn prefetch_for_scan(&self, slot_index: usize) {
+        /// The replicas whose cache misses overlap.
+        const COUNT: usize = 16;
+        if slot_index.is_multiple_of(COUNT) {
+            let indices = slot_index..self.local_slots.len().min(slot_index + COUNT);
+            self.prefetch_replicas(indices.clone());
+            let groups = self.local_slots[indices].iter().filter_map(|it| it.group.as_deref());
+            groups.for_each(|group| prefetch_slice(&group.config().voters));
+        }
+    }
+
     /// Prefetches the collections of entries that [`Self::prefetch`] was called for.
     #[inline(never)]
     pub(crate) fn prefetch_collections(&self, keys: impl Iterator<Item = (usize, u64)>) {
