@@ -146,6 +146,8 @@ struct Report {
   missingReplicas @62 :UInt32; # replicas of its led slots that it still has to copy to other nodes
   missingKibibytes @63 :UInt32;
   followed @64 :Bool;      # `piccolo import --follow` reads the changes of the slots that it leads
+  rebalancingPace @65 :UInt8; # that its clients tolerate: 1 least to 4 full, 5 idle; 0 if unknown
+  stopping @66 :Bool;      # it was told to stop, even during a leave
 }
 
 struct RelayedReport {

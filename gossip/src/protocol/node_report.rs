@@ -70,6 +70,12 @@ pub struct NodeReport {
     /// The size of those replicas.
     #[doc(hidden)]
     pub missing_kibibytes: u32,
+    /// The pace of rebalancing that its clients tolerate, as `gossip.capnp` numbers it.
+    #[doc(hidden)]
+    pub rebalancing_pace: u8,
+    /// Whether it was told to stop, even during a leave.
+    #[doc(hidden)]
+    pub is_stopping: bool,
 }
 
 impl NodeReport {
@@ -100,6 +106,8 @@ impl NodeReport {
         to.set_held_keys(self.held_keys);
         to.set_missing_replicas(self.missing_replicas);
         to.set_missing_kibibytes(self.missing_kibibytes);
+        to.set_rebalancing_pace(self.rebalancing_pace);
+        to.set_stopping(self.is_stopping);
         to.set_vetoes_workers(self.vetoes_workers);
         if let Some(worker) = &self.worker {
             to.set_worker(worker.as_str());
@@ -134,6 +142,8 @@ impl NodeReport {
             held_keys: from.get_held_keys(),
             missing_replicas: from.get_missing_replicas(),
             missing_kibibytes: from.get_missing_kibibytes(),
+            rebalancing_pace: from.get_rebalancing_pace(),
+            is_stopping: from.get_stopping(),
         }
     }
 }
@@ -203,6 +213,8 @@ pub(crate) mod tests {
             held_keys: u64::MAX,
             missing_replicas: u32::MAX,
             missing_kibibytes: u32::MAX - 1,
+            rebalancing_pace: 5,
+            is_stopping: true,
         }
     }
 }
