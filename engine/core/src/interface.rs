@@ -14,6 +14,7 @@ use piccolo_schema::ids::NodeId;
 
 use crate::leadership::Leadership;
 use crate::leadership::listing::SlotListing;
+use crate::pace::Pace;
 use crate::shard::{Control, Members, NodeView, TargetPlacement};
 use disks::MemberDisks;
 pub(crate) use report::{ShardReport, ShardReports};
@@ -64,6 +65,8 @@ pub(crate) struct Conditions {
     /// While a member lacks the features of 0.6.0: the nodes that run at least that release, even
     /// with `--compatible-with`.
     pub(crate) upgraded_nodes: Vec<NodeId>,
+    /// The pace of rebalancing that the members' clients tolerate.
+    pub(crate) pace: Pace,
 }
 
 impl ClusterView {

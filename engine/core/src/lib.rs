@@ -26,6 +26,7 @@ pub mod interface;
 mod leadership;
 pub mod lease_grants;
 pub mod node;
+mod pace;
 mod quorum;
 #[doc(hidden)]
 pub mod rdb;

@@ -21,6 +21,7 @@ mod outputs;
 mod pacing;
 mod progress;
 mod readiness;
+mod rebalancing_pace;
 mod released;
 mod reports;
 mod retirement;
@@ -150,6 +151,7 @@ pub struct Node {
     difference_log: differences::DifferenceLog,
     lease_peers: lease_peers::LeasePeers,
     pacing: pacing::Pacing,
+    pace_meter: rebalancing_pace::PaceMeter,
     warning_state: Warnings,
     /// This node has bootstrapped a cluster of three or more, and does not know three members yet.
     awaits_bootstrap_nodes: bool,
@@ -226,6 +228,7 @@ impl Node {
             service: service::Service::default(),
             lease_peers: lease_peers::LeasePeers::default(),
             pacing: pacing::Pacing::default(),
+            pace_meter: rebalancing_pace::PaceMeter::default(),
             warning_state: Warnings::new(now),
             awaits_bootstrap_nodes: false,
             no_serving_member_since: None,

@@ -305,6 +305,12 @@ impl Shard {
         self.maintenance.migrations.set_budget(budget, self.env.context.shards);
     }
 
+    /// Replaces the budget's step limit by the default, which an idle cluster exceeds.
+    #[doc(hidden)]
+    pub fn use_default_step_limit(&mut self) {
+        self.maintenance.migrations.use_default_step_limit();
+    }
+
     /// Overrides the oldest and newest protocol version of this build, to test future versions.
     pub fn set_protocol(&mut self, protocol: (u16, u16)) {
         self.env.peers.handshake.protocol_version_range = protocol;

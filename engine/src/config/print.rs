@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use piccolo_admin_api::settings::Row;
+use piccolo_core::shard::MigrationBudget;
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::logger::LogFormat;
 use toml::Value;
@@ -36,6 +37,8 @@ impl ServeConfig {
             Start::Create => (Some(true), None, None),
             Start::Join { seeds, expect } => (None, Some(seeds), expect),
         };
+        let has_step_limit = self.given.move_steps_per_second.is_some()
+            || it.moves.steps_per_second != MigrationBudget::STEPS_PER_SECOND;
         GivenSettings {
             create,
             join,
@@ -66,7 +69,9 @@ impl ServeConfig {
             script_time_max: Some(it.script_time_max.as_millis() as u64),
             move_slots_max: Some(it.moves.slots_max),
             move_bytes_per_second: Some(ByteCount(it.moves.bytes_per_second)),
-            move_steps_per_second: Some(it.moves.steps_per_second.try_into().unwrap_or(u32::MAX)),
+            // As a key, the default would limit an idle cluster too.
+            move_steps_per_second: has_step_limit
+                .then(|| it.moves.steps_per_second.try_into().unwrap_or(u32::MAX)),
             clients_max: Some(it.clients_max),
             log_level: Some(it.log_level),
             admin_token: it.admin_token,

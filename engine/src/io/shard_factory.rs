@@ -87,6 +87,9 @@ impl ShardFactory<'_> {
         shard.enable_migrate();
         shard.set_leader_wait(config.leader_wait);
         shard.set_migration_budget(config.moves);
+        if config.given.move_steps_per_second.is_none() {
+            shard.use_default_step_limit();
+        }
         shard.set_secure_random(clock::random_u128);
         shard.set_wall_clock(clock::wall_time);
         shard.set_script_time(ScriptTime {

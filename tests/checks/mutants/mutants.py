@@ -1216,6 +1216,18 @@ STATUS = [
            operating("a_cache_without_directories_warns")),
 ]
 
+PACE = [
+    Mutant("a leader yields only to its own clients", NODE + "rebalancing_pace.rs",
+           "let report = state.report_of(member.id);", "let report = state.report_of(state.me());",
+           operating("pace::a_join_yields")),
+    Mutant("a stopping node yields", NODE + "rebalancing_pace.rs",
+           "if has_stopping_member {", "if has_stopping_member && false {",
+           operating("pace::a_leave_yields_unless")),
+    Mutant("a repair yields", SHARD + "maintenance/migration/budget.rs",
+           "self != Self::Repair", "true",
+           operating("pace::a_repair_does_not_yield")),
+]
+
 # The tour's other exercises use mutants from above: see tests/tour/exercises.py.
 TOUR = [
     Mutant("a client that closes inside a command stays", SHARD + "clients/connection.rs",
@@ -1308,5 +1320,5 @@ MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
     *DIFFS, *BATCHES, *PASSES, *PARALLEL_COMMIT, *READ_PERMITS, *UNKNOWN_OUTCOMES, *SPECIAL_PATHS,
     *CACHE, *CACHE_STATE, *READ_ONLY, *STOPPED_CLIENTS, *RETIREMENT, *SEPARATION, *STATUS,
-    *TOUR,
+    *PACE, *TOUR,
 ]

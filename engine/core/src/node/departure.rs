@@ -36,7 +36,7 @@ pub(super) struct DepartureState {
     /// The node was still joining when it was asked.
     was_joining: bool,
     /// The process is to exit even if no other member can take its slots.
-    must_exit: bool,
+    pub(super) must_exit: bool,
     /// The drain may time out, so the pops must be finished without waiting for it.
     is_drain_slow: bool,
     /// Since when the node has held no slots.

@@ -104,6 +104,7 @@ fn is_urgent_report_change(before: &NodeReport, after: &NodeReport) -> bool {
         || causes(before) != causes(after)
         || (before.worker, before.vetoes_workers) != (after.worker, after.vetoes_workers)
         || before.lacks_vote_space != after.lacks_vote_space
+        || before.is_stopping != after.is_stopping
         || faults(before) != faults(after)
         || before.home.generation != after.home.generation
         || before.hot_slots.claims != after.hot_slots.claims
@@ -124,6 +125,8 @@ impl Node {
         report.pauses = self.state.reports.own_report.pauses;
         report.hot_slots = self.state.reports.own_report.hot_slots;
         report.home = self.state.reports.own_report.home;
+        report.rebalancing_pace = self.state.reports.own_report.rebalancing_pace;
+        report.is_stopping = self.leave.must_exit;
         report.worker = self.state.reports.own_report.worker;
         report.vetoes_workers = self.state.reports.own_report.vetoes_workers;
         report.ready = self.not_ready_because().is_none();

@@ -136,6 +136,9 @@ impl Node {
         let hot_slots = self.hot_slots.balance(&self.state, &mut self.outputs, now, load, home);
         self.needs_view_refresh |= hot_slots.claims != self.state.own_report().hot_slots.claims;
         self.update_own_report(|own| own.hot_slots = hot_slots);
+        if let Some(pace) = self.pace_meter.sample_if_due(&self.state, now, shards) {
+            self.update_own_report(|own| own.rebalancing_pace = pace as u8);
+        }
         let gives_up_leases = self.slowness.gives_up_leases;
         self.links.observe(
             &mut self.state,

@@ -17,7 +17,7 @@ use piccolo_schema::time::Moment;
 
 use super::pacing::QUIET_INTERVAL;
 use super::roster::has_kept_wal;
-use super::{Node, NodeAction, Persistence, advice, differences};
+use super::{Node, NodeAction, Persistence, advice, differences, rebalancing_pace};
 use crate::interface::Conditions;
 use crate::lease_grants::PeerLeases;
 use crate::shard::{
@@ -119,6 +119,7 @@ impl Node {
             has_short_slots: self.state.node_reports().any(|(_, report)| report.short > 0),
             are_most_slots_unwritable: self.service.are_most_slots_unwritable(),
             upgraded_nodes: differences::upgraded_nodes(&self.state),
+            pace: rebalancing_pace::common_pace(&self.state),
         });
     }
 

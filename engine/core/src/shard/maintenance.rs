@@ -117,7 +117,7 @@ impl Maintenance {
             slots.pending_checks.needs_recount.extend(slots.partition.slots());
         }
         let to_check = &mut slots.pending_checks.slots_to_check_for_migration;
-        self.migrations.queue.recheck_non_urgent(to_check);
+        self.migrations.queue.recheck_priorities(to_check);
         // A leaving member that was a suspect is leaving again, with no new target placement.
         let starts_leaving = |id| context.members.is_leaving(id) && !before.is_leaving(id);
         if context.members.nodes.iter().any(|node| starts_leaving(node.id)) {

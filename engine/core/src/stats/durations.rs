@@ -58,6 +58,14 @@ impl Durations {
         self.bucket_counts[bucket.unwrap_or(HISTOGRAM_BUCKET_COUNT - 1)] += commands;
         self.sum_micros += took * commands;
     }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.bucket_counts.iter().sum()
+    }
+
+    pub(crate) fn sum_micros(&self) -> u64 {
+        self.sum_micros
+    }
 }
 
 /// A latency histogram as published to other threads.

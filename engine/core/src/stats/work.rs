@@ -1,4 +1,5 @@
-//! The totals from which a node measures the work that decides about a home node.
+//! The totals from which a node measures the work that decides about a home node, and about the
+//! pace of rebalancing.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -8,6 +9,7 @@ use piccolo_command::plain_read::is_plain_read;
 use piccolo_command::{Command, Place};
 
 use super::counters::Counters;
+use super::durations::Path;
 use super::transactions::TransactionGauges;
 
 /// The commands that run at the leaders of their keys, unlike those of health checks and monitors.
@@ -29,6 +31,10 @@ pub(crate) struct WorkTotals {
     pub(crate) routed_commands: u64,
     pub(crate) transactions: u64,
     pub(crate) busy_micros: u64,
+    pub(crate) published_messages: u64,
+    /// The commands that make up `latency_micros`. Gathered ones do not, since they may block.
+    pub(crate) timed_commands: u64,
+    pub(crate) latency_micros: u64,
 }
 
 impl WorkTotals {
@@ -39,6 +45,8 @@ impl WorkTotals {
             commands += count;
             plain_reads += if is_plain_read(number) { count } else { 0 };
         }
+        let latencies = [Path::Local, Path::Sibling, Path::Forwarded]
+            .map(|path| &counters.command_latency_by_path[path as usize]);
         Self {
             commands,
             plain_reads,
@@ -46,6 +54,9 @@ impl WorkTotals {
             routed_commands: counters.routed_commands,
             transactions: gauges.committed.get() + gauges.aborted.get(),
             busy_micros: counters.busy_micros,
+            published_messages: counters.published_messages,
+            timed_commands: latencies.iter().map(|it| it.count()).sum(),
+            latency_micros: latencies.iter().map(|it| it.sum_micros()).sum(),
         }
     }
 }

@@ -17,6 +17,7 @@ mod leaving;
 mod links;
 mod log;
 mod members;
+mod pace;
 mod read_only;
 mod read_permits;
 mod relays;

@@ -1,9 +1,10 @@
 //! Slot migration: moves replicas and leadership toward the target placement.
 //!
 //! Each leader compares its slot's replicas with the target and takes one step at a time, within a
-//! budget of slots and bytes. An *urgent* migration does not wait for others: the slot has fewer
-//! replicas than it could have, or its node is leaving. A slot in which a write waits for a second
-//! voter is *expedited*: it waits for neither the rate limits nor a stable ring.
+//! budget of slots and bytes, and at the [pace](crate::pace) that the clients tolerate. An *urgent*
+//! migration does not wait for others: the slot has fewer replicas than it could have, or one of
+//! its nodes is leaving. A slot in which a write waits for a second voter is *expedited*: it waits
+//! for neither the rate limits nor a stable ring.
 
 pub(crate) mod budget;
 mod diff;
@@ -23,12 +24,13 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
+use crate::pace::Pace;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::backup::leader::pauses_transfers;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::transactions::leader::stored::has_transactions_unsupported_by;
-use budget::MigrationBudget;
+use budget::{MigrationBudget, Priority};
 use queue::MigrationQueue;
 use snapshots::SnapshotSender;
 
@@ -60,6 +62,8 @@ pub(crate) struct Migrations {
     rescans_end_at: Moment,
     pub(crate) queue: MigrationQueue,
     pub(super) snapshots: SnapshotSender,
+    /// The step limit, if one was given.
+    steps_per_second: Option<u64>,
     /// When the migrating slots take their next steps.
     next_steps_at: Moment,
     /// The shard has had a turn since the last steps, so input may have arrived that enables more.
@@ -70,8 +74,23 @@ impl Migrations {
     /// Applies this shard's share of the budget of a node with `shards` shards.
     pub(crate) fn set_budget(&mut self, budget: MigrationBudget, shards: u16) {
         let share = budget.shard_share(shards);
-        self.queue.set_budget(share);
+        self.queue.concurrent_slots_max = share.slots_max as usize;
         self.snapshots.set_rate(share.bytes_per_second);
+        self.steps_per_second = Some(share.steps_per_second);
+    }
+
+    /// Replaces the budget's step limit by the default, which an idle cluster exceeds.
+    pub(crate) fn use_default_step_limit(&mut self) {
+        self.steps_per_second = None;
+    }
+
+    /// Sets the rate limits for this pace. A step limit of 0 turns the pace off.
+    fn apply_pace(&mut self, pace: Pace) {
+        let default = if pace == Pace::Idle { 0 } else { MigrationBudget::STEPS_PER_SECOND };
+        let rates = pace.rates().filter(|_| self.steps_per_second != Some(0));
+        let (steps, bytes) = rates.map_or((0, 0), |it| (it.steps, it.bytes));
+        self.queue.set_step_rates(self.steps_per_second.unwrap_or(default), steps);
+        self.snapshots.set_yielding_rate(bytes);
     }
 
     /// The number of migrations in progress.
@@ -143,6 +162,7 @@ impl Migrations {
             return false;
         }
         self.next_steps_at = now + STEP_INTERVAL;
+        self.apply_pace(env.context.conditions.pace);
         self.start_for_waiting_writes(slots, env);
         if env.context.target.settled {
             self.start_migrations(slots, env);
@@ -171,8 +191,8 @@ impl Migrations {
         self.in_progress.len() < before
     }
 
-    /// Checks up to `CHECKS_PER_TURN_MAX` marked slots, and queues those that should migrate as
-    /// urgent, non-urgent or blocked.
+    /// Checks up to `CHECKS_PER_TURN_MAX` marked slots, and queues those that should migrate, by
+    /// priority or as blocked.
     #[inline(never)]
     fn queue_marked_slots(&mut self, slots: &mut Replicas, env: &ShardEnv) {
         for _ in 0..CHECKS_PER_TURN_MAX {
@@ -185,14 +205,14 @@ impl Migrations {
             let Some(step) = step.filter(|_| !self.in_progress.contains(&slot)) else { continue };
             if self.is_blocked(slots, env, slot, step) {
                 self.queue.slots_awaiting_unreachable_node.push(slot);
-            } else if is_urgent(slots, env, slot) {
-                self.queue.non_urgent.remove(slot);
-                self.queue.urgent.insert(slot);
-            } else if step == Step::Wait && is_affected_by_handovers(env, slot) {
+                continue;
+            }
+            let priority = priority_of(slots, env, slot);
+            if !priority.is_urgent() && step == Step::Wait && is_affected_by_handovers(env, slot) {
                 // This may be a handover, which does not count as rebalancing.
                 self.queue.slots_awaiting_unreachable_node.push(slot);
-            } else if !self.queue.urgent.contains(slot) {
-                self.queue.non_urgent.insert(slot);
+            } else {
+                self.queue.insert(slot, priority);
             }
         }
     }
@@ -217,8 +237,7 @@ impl Migrations {
                 && slots.next_migration_step(env, slot).is_some_and(can_go)
             {
                 self.expedited.insert(slot);
-                self.queue.urgent.remove(slot);
-                self.queue.non_urgent.remove(slot);
+                self.queue.remove(slot);
                 if !self.in_progress.contains(&slot) {
                     self.in_progress.push(slot);
                 }
@@ -226,7 +245,7 @@ impl Migrations {
         }
     }
 
-    /// Starts queued migrations. Each kind has its own concurrency limit, so that slow,
+    /// Starts queued migrations. Each priority has its own concurrency limit, so that slow,
     /// rate-limited migrations do not delay urgent ones.
     fn start_migrations(&mut self, slots: &Replicas, env: &ShardEnv) {
         if !self.queue.has_startable_migration() {
@@ -234,18 +253,13 @@ impl Migrations {
         }
         if env.context.is_cache() && slots.is_stopping_without_disk(&env.context) {
             // The keys that are still here at the end of `--drain` are lost.
-            self.queue.step_throttle.refill();
+            self.queue.refill_steps();
         }
-        let rate_limited =
-            || self.in_progress.iter().filter(|slot| !self.expedited.contains(**slot));
-        let urgent = rate_limited().filter(|slot| is_urgent(slots, env, **slot)).count();
-        let non_urgent = rate_limited().count() - urgent;
-        self.queue.start_queued_migrations(
-            urgent,
-            non_urgent,
-            env.context.now.moment,
-            &mut self.in_progress,
-        );
+        let mut counts = [0; Priority::ALL.len()];
+        for slot in self.in_progress.iter().filter(|slot| !self.expedited.contains(**slot)) {
+            counts[priority_of(slots, env, *slot) as usize] += 1;
+        }
+        self.queue.start_queued_migrations(counts, env.context.now.moment, &mut self.in_progress);
     }
 
     /// Takes steps of one slot until it has to wait for an answer. Returns false if no steps
@@ -289,7 +303,7 @@ impl Migrations {
         let successor = slots.successor(env, slot_index).filter(|node| step == Step::Learn(*node));
         let has_its_data = |node| has_wal && !env.context.members.roll.wiped.contains(&node);
         if matches!(step, Step::Learn(_)) && !successor.is_some_and(has_its_data) {
-            self.queue.charge_new_replica(env.context.now.moment);
+            self.queue.charge_new_replica(priority_of(slots, env, slot), env.context.now.moment);
         }
         slots.pending_checks.slots_to_check_for_retransmit.insert(slot);
         if !(successor.is_some() && slots.transfer_vote_to_successor(env, slot_index)) {
@@ -362,20 +376,27 @@ impl Migrations {
         } else if !slots.pending_checks.slots_to_check_for_migration.is_empty() {
             now
         } else if self.queue.has_startable_migration() {
-            self.queue.step_throttle.deadline().max(self.next_steps_at).min(resume)
+            self.queue.next_start_at().max(self.next_steps_at).min(resume)
         } else {
             resume
         }
     }
 }
 
-/// Whether keys are at risk while a slot led here waits to migrate: it has fewer replicas than
-/// there are nodes for, or this node is leaving with its data.
-fn is_urgent(slots: &Replicas, env: &ShardEnv, slot: Slot) -> bool {
-    let is_reachable = |node| env.node_availability(node) == Presence::Here;
-    let group = slots.group(slot);
-    let replicas = group.map_or(0, |group| group.reachable_replicas(&is_reachable));
-    env.context.target.leaving || replicas < slots.target_replica_nodes(env, slot).len()
+/// The priority of a slot that is led here.
+fn priority_of(slots: &Replicas, env: &ShardEnv, slot: Slot) -> Priority {
+    let wanted = slots.target_replica_nodes(env, slot).len();
+    let lacks_replicas = |counts: fn(Presence) -> bool| {
+        let counts = |node| counts(env.node_availability(node));
+        slots.group(slot).map_or(0, |group| group.reachable_replicas(&counts)) < wanted
+    };
+    if !env.context.target.leaving && !lacks_replicas(|it| it == Presence::Here) {
+        Priority::Balance
+    } else if lacks_replicas(|it| it != Presence::Away) {
+        Priority::Repair
+    } else {
+        Priority::Leave
+    }
 }
 
 /// Whether a voter would leave before its replacement votes, which runs but has no link to this

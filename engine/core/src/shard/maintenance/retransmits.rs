@@ -106,11 +106,11 @@ impl Retransmits {
 }
 
 /// Whether a replica would be idle on an owner, and may stay here for long: an owner has no room,
-/// or the slot waits behind the migrations of a large cluster.
+/// or the slot waits behind the migrations of a large or busy cluster.
 fn may_stay_idle_for_long(slots: &Replicas, env: &ShardEnv, slot: Slot) -> bool {
     let target = &env.context.target;
     let may_be_substitute = may_use_substitutes(&env.context) && target.settled && !target.leaving;
-    (may_be_substitute || env.peers.are_many())
+    (may_be_substitute || env.peers.are_many() || env.context.conditions.pace.rates().is_some())
         && slots
             .group(slot)
             .is_some_and(|it| it.is_quiet() && slots.follows_current_leader(env, it))

@@ -37,9 +37,9 @@ impl MigrationBudget {
     /// steps wait for round trips, and few enough that each migration takes only milliseconds.
     pub const SLOTS_PER_SHARD: u32 = 64;
 
-    /// The default step rate. A new replica of a small slot costs all nodes about 200 us, mostly
-    /// for the steps rather than the keys. Without a limit, a cluster of small slots has no time
-    /// for its clients until rebalancing ends.
+    /// The default step rate while clients send commands. A new replica of a small slot costs all
+    /// nodes about 200 us, mostly for the steps rather than the keys. Without a limit, a cluster of
+    /// small slots has no time for its clients until rebalancing ends.
     pub const STEPS_PER_SECOND: u64 = 4000;
 
     /// One shard's share of the budget.
@@ -53,11 +53,37 @@ impl MigrationBudget {
     }
 }
 
+/// The class of a migration, from the last to go to the first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Priority {
+    /// It only improves the balance.
+    Balance,
+    /// It replaces a replica on a leaving node.
+    Leave,
+    /// The slot has fewer replicas than there are nodes for.
+    Repair,
+}
+
+impl Priority {
+    /// From the first to go to the last.
+    pub(super) const ALL: [Self; 3] = [Self::Repair, Self::Leave, Self::Balance];
+
+    /// Whether it ignores a pause and the bandwidth limit.
+    pub(super) fn is_urgent(self) -> bool {
+        self != Self::Balance
+    }
+
+    /// Whether it obeys the [pace](crate::pace).
+    pub(super) fn yields(self) -> bool {
+        self != Self::Repair
+    }
+}
+
 /// A token bucket, stored as the time at which it is full again.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     /// Bytes or steps per second; 0 for no limit.
-    pub(super) per_second: u64,
+    per_second: u64,
     /// When everything spent so far is paid off.
     bucket_full_at: Moment,
 }
@@ -66,6 +92,14 @@ impl Throttle {
     /// Creates a full bucket with this rate.
     pub(super) fn with_rate(per_second: u64) -> Self {
         Self { per_second, ..Self::default() }
+    }
+
+    /// Changes the rate. What has been spent is still paid off, unless the limit ends.
+    pub(super) fn set_rate(&mut self, per_second: u64) {
+        self.per_second = per_second;
+        if per_second == 0 {
+            self.refill();
+        }
     }
 
     /// Whether something may be sent now, of any size. Later sends wait until it is paid off.

@@ -7,7 +7,7 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
-use super::budget::{MigrationBudget, Throttle};
+use super::budget::{MigrationBudget, Priority, Throttle};
 use super::leave_order::LeaveOrder;
 use super::remaining::RemainingWork;
 
@@ -27,43 +27,59 @@ pub(crate) struct MigrationQueue {
     /// For each slot whose leadership was recently transferred here, the previous leader and the
     /// time.
     recent_leader_transfers: BTreeMap<Slot, (NodeId, Moment)>,
-    /// Migrations that cannot wait, because keys are at risk.
-    pub(super) urgent: SlotSet,
-    /// Migrations that only improve the balance.
-    pub(super) non_urgent: SlotSet,
+    /// The slots that may start, by [`Priority`].
+    waiting: [SlotSet; Priority::ALL.len()],
     /// An operator has paused the migrations that are not urgent.
     pub(crate) is_paused: bool,
     pub(super) leave_order: LeaveOrder,
     pub(crate) remaining: RemainingWork,
-    /// The limit on concurrent migrations, for each of the two kinds.
+    /// The limit on concurrent migrations, for each priority.
     pub(super) concurrent_slots_max: usize,
-    /// The rate limit on started migrations of either kind, and on new replicas.
-    pub(super) step_throttle: Throttle,
+    /// The rate limit on all started migrations, and on new replicas.
+    step_throttle: Throttle,
+    /// The same for the migrations that yield to clients.
+    pace_throttle: Throttle,
 }
 
 impl Default for MigrationQueue {
     fn default() -> Self {
-        let mut queue = Self {
+        Self {
             slots_awaiting_unreachable_node: Vec::new(),
             recent_leader_transfers: BTreeMap::new(),
-            urgent: SlotSet::default(),
-            non_urgent: SlotSet::default(),
+            waiting: Default::default(),
             is_paused: false,
             leave_order: LeaveOrder::default(),
             remaining: RemainingWork::default(),
-            concurrent_slots_max: 0,
-            step_throttle: Throttle::default(),
-        };
-        queue.set_budget(MigrationBudget::default());
-        queue
+            concurrent_slots_max: MigrationBudget::SLOTS_PER_SHARD as usize,
+            step_throttle: Throttle::with_rate(MigrationBudget::STEPS_PER_SECOND),
+            pace_throttle: Throttle::default(),
+        }
     }
 }
 
 impl MigrationQueue {
-    /// Applies this shard's share of the node's budget.
-    pub(super) fn set_budget(&mut self, share: MigrationBudget) {
-        self.step_throttle.per_second = share.steps_per_second;
-        self.concurrent_slots_max = share.slots_max as usize;
+    /// Sets the steps per second of all migrations, and of those that yield; 0 for no limit.
+    pub(super) fn set_step_rates(&mut self, all: u64, yielding: u64) {
+        self.step_throttle.set_rate(all);
+        self.pace_throttle.set_rate(yielding);
+    }
+
+    /// Forgets the steps that have been taken.
+    pub(super) fn refill_steps(&mut self) {
+        self.step_throttle.refill();
+    }
+
+    /// Queues a slot. One that is queued already keeps a higher priority.
+    pub(super) fn insert(&mut self, slot: Slot, priority: Priority) {
+        let queued = Priority::ALL.into_iter().find(|it| self.waiting[*it as usize].contains(slot));
+        self.remove(slot);
+        self.waiting[queued.map_or(priority, |it| it.max(priority)) as usize].insert(slot);
+    }
+
+    pub(super) fn remove(&mut self, slot: Slot) {
+        for slots in &mut self.waiting {
+            slots.remove(slot);
+        }
     }
 
     /// Records that `from` transfers the slot's leadership to this node.
@@ -78,49 +94,66 @@ impl MigrationQueue {
 
     /// Whether a queued slot may start as soon as the limits allow.
     pub(super) fn has_startable_migration(&self) -> bool {
-        (!self.urgent.is_empty() || !self.non_urgent.is_empty() && !self.is_paused)
+        let [balance, leave, repair] = &self.waiting;
+        (!repair.is_empty() || !leave.is_empty() || !balance.is_empty() && !self.is_paused)
             && !self.leave_order.is_waiting
     }
 
-    /// Moves the slots that may start now into `migrations`, urgent ones first. `urgent` and
-    /// `non_urgent` are the numbers of migrations in progress.
+    /// When the rate limits let the next queued slot start.
+    pub(super) fn next_start_at(&self) -> Moment {
+        let has_repair = !self.waiting[Priority::Repair as usize].is_empty();
+        let limited_until = self.step_throttle.deadline();
+        if has_repair { limited_until } else { limited_until.max(self.pace_throttle.deadline()) }
+    }
+
+    /// Moves the slots that may start now into `migrations`, by priority. `in_progress` has the
+    /// number of migrations of each.
     pub(super) fn start_queued_migrations(
         &mut self,
-        urgent: usize,
-        non_urgent: usize,
+        in_progress: [usize; Priority::ALL.len()],
         now: Moment,
         migrations: &mut Vec<Slot>,
     ) {
-        let non_urgent_max = if self.is_paused { 0 } else { self.concurrent_slots_max };
-        let kinds = [
-            (&mut self.urgent, self.concurrent_slots_max.saturating_sub(urgent)),
-            (&mut self.non_urgent, non_urgent_max.saturating_sub(non_urgent)),
-        ];
-        for (slots, capacity) in kinds {
-            for _ in 0..capacity {
-                if !self.step_throttle.allows(now) {
+        for priority in Priority::ALL {
+            if self.is_paused && !priority.is_urgent() {
+                return;
+            }
+            for _ in in_progress[priority as usize]..self.concurrent_slots_max {
+                if !self.step_throttle.allows(now)
+                    || priority.yields() && !self.pace_throttle.allows(now)
+                {
                     return;
                 }
-                let Some(slot) = slots.pop() else { break };
-                self.step_throttle.spend(1, now);
+                let Some(slot) = self.waiting[priority as usize].pop() else { break };
+                self.spend_steps(1, priority, now);
                 migrations.push(slot);
             }
         }
     }
 
-    /// Charges the step rate limit for one new replica.
-    pub(super) fn charge_new_replica(&mut self, now: Moment) {
-        self.step_throttle.spend(NEW_REPLICA_COST_STEPS, now);
+    /// Charges the rate limits for one new replica.
+    pub(super) fn charge_new_replica(&mut self, priority: Priority, now: Moment) {
+        self.spend_steps(NEW_REPLICA_COST_STEPS, priority, now);
+    }
+
+    fn spend_steps(&mut self, count: u64, priority: Priority, now: Moment) {
+        self.step_throttle.spend(count, now);
+        if priority.yields() {
+            self.pace_throttle.spend(count, now);
+        }
     }
 
     /// The number of queued slots, urgent or not. Blocked slots do not count.
     pub(crate) fn waiting_count(&self) -> usize {
-        self.urgent.len() + self.non_urgent.len()
+        self.waiting.iter().map(SlotSet::len).sum()
     }
 
-    /// Marks the non-urgent slots for a new check, because nodes with replicas may have died.
-    pub(crate) fn recheck_non_urgent(&self, may_migrate: &mut SlotSet) {
-        may_migrate.extend(self.non_urgent.iter());
+    /// Marks the slots that wait for no repair for a new check, because nodes with replicas may
+    /// have died.
+    pub(crate) fn recheck_priorities(&self, may_migrate: &mut SlotSet) {
+        for priority in [Priority::Balance, Priority::Leave] {
+            may_migrate.extend(self.waiting[priority as usize].iter());
+        }
     }
 
     /// Marks the slots that were blocked, by a node or by a recent leader transfer, for a new
@@ -134,8 +167,7 @@ impl MigrationQueue {
     pub(crate) fn clear(&mut self) {
         self.slots_awaiting_unreachable_node.clear();
         self.remaining.clear();
-        self.urgent.clear();
-        self.non_urgent.clear();
+        self.waiting.iter_mut().for_each(SlotSet::clear);
     }
 }
 
@@ -143,25 +175,31 @@ impl MigrationQueue {
 mod tests {
     use super::*;
 
-    #[test]
-    fn migrations_start_at_the_rate_and_urgent_ones_first() {
-        let mut queue = MigrationQueue::default();
-        queue.non_urgent.extend(Slot::all().take(1000));
-        queue.urgent.extend(Slot::all().skip(1000).take(1000));
-        let (mut migrations, mut began) = (Vec::new(), Vec::new());
+    /// Queues 1000 slots for each priority, and returns how many of each start within 100 ms.
+    fn started(priorities: &[Priority], yielding_rate: u64) -> Vec<usize> {
+        let (mut queue, mut began) = (MigrationQueue::default(), Vec::new());
+        queue.set_step_rates(4000, yielding_rate);
+        for (slot, priority) in Slot::all().zip(priorities.repeat(1000)) {
+            queue.insert(slot, priority);
+        }
         for millis in 0..100 {
             // Each migration finishes immediately.
-            queue.start_queued_migrations(
-                0,
-                0,
-                Moment(0) + Duration::from_millis(millis),
-                &mut migrations,
-            );
-            began.append(&mut migrations);
+            let now = Moment(0) + Duration::from_millis(millis);
+            queue.start_queued_migrations([0; 3], now, &mut began);
+            assert!(queue.next_start_at() > now);
         }
-        let most = MigrationBudget::STEPS_PER_SECOND as usize * 11 / 100;
-        assert!((most - 10..=most + 1).contains(&began.len()), "{} slots began", began.len());
-        assert!(began.iter().all(|slot| slot.number() >= 1000));
-        assert!(queue.step_throttle.deadline() > Moment(0) + Duration::from_millis(99));
+        let count = |at| began.iter().filter(|it| it.index() % priorities.len() == at).count();
+        (0..priorities.len()).map(count).collect()
+    }
+
+    #[test]
+    fn migrations_start_at_the_rate_and_by_priority() {
+        assert_eq!(started(&[Priority::Balance, Priority::Leave], 0), [0, 437]);
+        assert_eq!(started(&Priority::ALL, 0), [437, 0, 0]);
+    }
+
+    #[test]
+    fn only_repairs_ignore_the_pace() {
+        assert_eq!(Priority::ALL.map(|it| started(&[it], 500)[0]), [437, 55, 55]);
     }
 }

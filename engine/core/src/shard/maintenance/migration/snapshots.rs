@@ -11,9 +11,9 @@ use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Moment;
 use piccolo_store::records;
 
-use super::budget::Throttle;
+use super::budget::{Priority, Throttle};
 use super::diff::{Action, OutgoingDiff};
-use super::is_urgent;
+use super::priority_of;
 use super::window::{self, InFlight, SnapshotWindow};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -41,6 +41,8 @@ pub(crate) struct SnapshotSender {
     window: SnapshotWindow,
     /// The rate limit on bytes of entries sent.
     throttle: Throttle,
+    /// The same for the migrations that yield to clients.
+    pace_throttle: Throttle,
     /// Bytes of entries that snapshots may still send in this turn.
     turn_bytes_left: usize,
     /// The last turn sent data for an urgent migration.
@@ -56,6 +58,11 @@ impl SnapshotSender {
         self.throttle = Throttle::with_rate(bytes_per_second);
     }
 
+    /// Sets the rate limit of the migrations that yield to clients; 0 for no limit.
+    pub(super) fn set_yielding_rate(&mut self, bytes_per_second: u64) {
+        self.pace_throttle.set_rate(bytes_per_second);
+    }
+
     /// Renews the bytes that one turn may send, and frees the window of durable snapshots.
     pub(super) fn begin_turn(&mut self, slots: &Replicas) {
         self.window.retain(|slot, node| {
@@ -69,10 +76,11 @@ impl SnapshotSender {
         self.turn_bytes_left == 0
     }
 
-    /// When sending continues, if it waits only for the rate limit.
+    /// When sending continues, if it waits only for a rate limit.
     pub(super) fn throttled_until(&self, now: Moment) -> Option<Moment> {
-        (!self.sent_urgent_last_turn && !self.throttle.allows(now))
-            .then(|| self.throttle.deadline())
+        let exhausted = [&self.throttle, &self.pace_throttle].into_iter();
+        let deadlines = exhausted.filter(|it| !it.allows(now)).map(Throttle::deadline);
+        deadlines.min().filter(|_| !self.sent_urgent_last_turn)
     }
 
     /// Forgets a slot whose migration has ended.
@@ -125,7 +133,7 @@ impl SnapshotSender {
         {
             return;
         }
-        let urgent = is_urgent(slots, env, slot);
+        let priority = if is_expedited { Priority::Repair } else { priority_of(slots, env, slot) };
         for node in lacking {
             if env.peers.has_bulk_capacity(node)
                 && !self.was_opened_recently(&env.context, slot, node)
@@ -143,13 +151,11 @@ impl SnapshotSender {
         }
         let Some(group) = &slots.local_slots[slot_index].group else { return };
         let open: Vec<_> = group.snapshots().collect();
-        let size = InFlight {
-            bytes: slots.local_slots[slot_index].table.uncompressed_bytes(),
-            is_urgent: urgent,
-        };
+        let size =
+            InFlight { bytes: slots.local_slots[slot_index].table.uncompressed_bytes(), priority };
         for snapshot @ (node, ..) in open {
             if is_expedited || self.fits_window(env, (slot, node), size) {
-                self.send_chunks(slots, env, slot_index, snapshot, urgent);
+                self.send_chunks(slots, env, slot_index, snapshot, priority);
             }
         }
     }
@@ -186,15 +192,15 @@ impl SnapshotSender {
         });
     }
 
-    /// Sends chunks of one snapshot for as long as the limits allow. An `urgent` snapshot ignores
-    /// the rate limit, and delays the others.
+    /// Sends chunks of one snapshot for as long as the limits allow. An urgent snapshot ignores
+    /// the bandwidth limit, and delays the others.
     fn send_chunks(
         &mut self,
         slots: &mut Replicas,
         env: &mut ShardEnv,
         slot_index: usize,
         (node, snapshot, cursor): (NodeId, u64, Cursor),
-        urgent: bool,
+        priority: Priority,
     ) {
         if self.waits_for_full_receiver(&env.context, node) {
             return;
@@ -203,16 +209,22 @@ impl SnapshotSender {
         while let Some(cursor) =
             from.filter(|_| self.turn_bytes_left > 0 && env.peers.has_bulk_capacity(node))
         {
-            if !urgent && !self.throttle.allows(now) {
+            if !priority.is_urgent() && !self.throttle.allows(now)
+                || priority.yields() && !self.pace_throttle.allows(now)
+            {
                 return;
             }
             let before = env.context.counters.snapshot_bytes_sent;
             from = self.take_action(slots, env, slot_index, (node, snapshot, cursor));
-            if urgent {
+            let sent = env.context.counters.snapshot_bytes_sent - before;
+            if priority.yields() {
+                self.pace_throttle.spend(sent, now);
+            }
+            if priority.is_urgent() {
                 self.sent_urgent_last_turn = true;
                 self.throttle.yield_to_urgent(now);
             } else {
-                self.throttle.spend(env.context.counters.snapshot_bytes_sent - before, now);
+                self.throttle.spend(sent, now);
             }
         }
     }

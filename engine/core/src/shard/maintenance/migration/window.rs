@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot};
 
+use super::budget::Priority;
 use crate::shard::context::members::Members;
 use crate::simulation::{Path, Threshold};
 
@@ -26,22 +27,20 @@ pub(super) struct SnapshotWindow(BTreeMap<(Slot, NodeId), InFlight>);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlight {
     pub(super) bytes: usize,
-    pub(super) is_urgent: bool,
+    pub(super) priority: Priority,
 }
 
 impl SnapshotWindow {
     /// Whether a snapshot is in the window, or has entered it now. The last one that enters may
-    /// have any size. An urgent one does not wait for the others, which may have a rate limit.
+    /// have any size. None waits for those of a lower priority, which may have a rate limit.
     pub(super) fn admit(
         &mut self,
         (slot, to): (Slot, NodeId),
         snapshot: InFlight,
         share_bytes: impl FnOnce() -> usize,
     ) -> bool {
-        let ahead = self
-            .0
-            .iter()
-            .filter(|((_, node), it)| *node == to && (it.is_urgent || !snapshot.is_urgent));
+        let ahead =
+            self.0.iter().filter(|((_, node), it)| *node == to && it.priority >= snapshot.priority);
         let is_admitted = self.0.contains_key(&(slot, to))
             || ahead.map(|(_, it)| it.bytes).sum::<usize>() < share_bytes();
         if is_admitted {
@@ -77,11 +76,8 @@ mod tests {
     use super::*;
 
     fn admit(window: &mut SnapshotWindow, slot: u16, to: u128, is_urgent: bool) -> bool {
-        window.admit(
-            (Slot::new(slot).unwrap(), NodeId(to)),
-            InFlight { bytes: 6, is_urgent },
-            || 10,
-        )
+        let priority = if is_urgent { Priority::Repair } else { Priority::Balance };
+        window.admit((Slot::new(slot).unwrap(), NodeId(to)), InFlight { bytes: 6, priority }, || 10)
     }
 
     #[test]
