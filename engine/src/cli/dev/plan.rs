@@ -53,8 +53,7 @@ impl CommandLineBuilder {
         })
     }
 
-    /// The process for the node of that index, with unthrottled rebalancing. Without `seeds` it
-    /// creates the cluster.
+    /// The process for the node of that index. Without `seeds` it creates the cluster.
     pub(super) fn node_process_plan(
         &self,
         index: usize,
@@ -65,8 +64,7 @@ impl CommandLineBuilder {
         let more = [
             format!("--cluster-client={}", ports.cluster_client()),
             format!("--log-level={}", self.flags.log_level),
-            // A demo has no clients that rebalancing would have to spare.
-            "--move-steps-per-second=0".to_owned(),
+            // An idle cluster gets its first replicas sooner. The pace still spares clients.
             "--move-slots-max=1024".to_owned(),
         ];
         arguments.extend(more.map(OsString::from));
