@@ -140,6 +140,11 @@ BENCHMARKS = {
     "moves": Benchmark(
         "duration and cost of rebalancing under load", python("bench.moves"), (NODE, LOADGEN)
     ),
+    "busy-moves": Benchmark(
+        "what a join and a leave cost the clients of a busy cluster",
+        python("bench.busy_moves"),
+        (NODE, LOADGEN),
+    ),
     "idle-nodes": Benchmark(
         "cost of an idle node among 3 to 100, beside Valkey Cluster",
         python("bench.idle_nodes"),

@@ -100,6 +100,12 @@ REBALANCING = [
     figure("maximum, ms", "piccolo", "max_ms", 0),
     figure("CPU steal, ms", "piccolo", "stolen_ms", 0),
 ]
+BUSY_REBALANCING = [
+    figure("requests/s", "piccolo", "per_second", 0),
+    figure("duration, s", "piccolo", "seconds", 1),
+    figure("p99 of the worst second, ms", "piccolo", "p99_ms", 0),
+    figure("longest request, ms", "piccolo", "max_ms", 0),
+]
 TINY = "--rounds 1 --keys 2000 --calls 5000"
 BRIEF = "--rounds 1 --seconds 0.1 --warm-up-seconds 0"
 
@@ -237,5 +243,9 @@ SECTIONS = {
             )
         ],
         [Table("change", REBALANCING)],
+    ),
+    "busy-rebalancing": Section(
+        [Run("busy-moves", "--keys 1000000 --percent 70", "--keys 20000 --percent 5 --seconds 1")],
+        [Table("change", BUSY_REBALANCING)],
     ),
 }
