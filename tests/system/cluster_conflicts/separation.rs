@@ -45,12 +45,12 @@ fn a_node_joins_with_any_password_that_the_cluster_was_given() {
 
 #[test]
 fn a_member_that_restarts_with_another_password_is_reported() {
-    let mut cluster = Cluster::start("separation-restart", 2, &NAMED);
+    let mut cluster = Cluster::start("separation-restart", 3, &NAMED);
     cluster.nodes[1].stop();
     cluster.nodes[1].set_flag("--requirepass", "staging");
     cluster.rejoin(1);
     cluster.nodes[1].wait_ready();
-    let text = "--requirepass differs (a password on a; another password on b)";
+    let text = "--requirepass differs (a password on a, c; another password on b)";
     until(HANG_TIMEOUT, "status reports it", || {
         let status = status(&cluster.nodes[0]);
         (status.starts_with("OK") && status.contains(text)).then_some(()).ok_or(status)
