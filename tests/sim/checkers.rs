@@ -128,7 +128,7 @@ impl Instance {
     /// The first slot that differs from the target placement here, and how. For each slot that this
     /// node owns, the voters must be exactly its owners and the first owner must lead. The node
     /// must hold no other slot.
-    fn find_misplaced_slot(&self, now: Moment) -> Option<(Slot, String)> {
+    pub(crate) fn find_misplaced_slot(&self, now: Moment) -> Option<(Slot, String)> {
         let me = self.node.me();
         // Start with the slot that was misplaced last time: it probably still is.
         for slot in self.misplaced.take().into_iter().chain(Slot::all()) {

@@ -45,6 +45,7 @@ struct Request {
     client: usize,
     sent: Moment,
     is_isolated: bool,
+    may_lack_users: bool,
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +59,8 @@ pub(super) struct Administrator {
     unknown_values: BTreeSet<usize>,
     requests: Vec<Request>,
     idle_clients: Vec<usize>,
+    /// The hosts that were isolated before the first user existed, and may not know of any.
+    unaware_hosts: BTreeSet<usize>,
     /// The error reply to the latest change, if it has failed.
     error: Option<String>,
 }
@@ -69,6 +72,9 @@ impl Administrator {
         let running = world.running();
         if running.is_empty() {
             return;
+        }
+        if self.users.is_empty() {
+            self.unaware_hosts.extend(isolated);
         }
         let host = world.pick(&running);
         let is_isolated = isolated.contains(&host);
@@ -140,7 +146,9 @@ impl Administrator {
             let replies = world.close_pipeline(request.client);
             self.idle_clients.push(request.client);
             if let Operation::Login(user, state) = request.operation {
-                self.check_login(user, state, &replies, &context, findings);
+                if state != UserState::Created || !request.may_lack_users {
+                    self.check_login(user, state, &replies, &context, findings);
+                }
             } else {
                 self.check_change(&request, replies.first(), &context, findings);
             }
@@ -173,7 +181,10 @@ impl Administrator {
         world.clients[client].host = host;
         let commands = commands.lines().map(|it| (it.into(), Expected::Recorded));
         world.send_pipeline_now(client, commands.collect());
-        self.requests.push(Request { operation, client, sent: world.time.now, is_isolated });
+        let has_users = world.instance(host).shared[0].users().table_to_store().is_some();
+        let may_lack_users = !has_users && self.unaware_hosts.contains(&host);
+        let sent = world.time.now;
+        self.requests.push(Request { operation, client, sent, is_isolated, may_lack_users });
     }
 
     /// A starting node accepts the users that it knows, but it must not serve their keys.

@@ -289,6 +289,9 @@ impl Group {
                 let members: Vec<_> = node.members().map(|it| (&it.name, it.state)).collect();
                 let (name, why) = (node.name(), node.not_ready_because());
                 findings.log.push(format!("host {host} {name} {}: {why:?} {members:?}", node.me()));
+                if let Some((slot, _)) = instance.find_misplaced_slot(world.time.now) {
+                    findings.log.push(format!("slot {slot}:{}", world.describe_slot(slot)));
+                }
             }
         }
         findings

@@ -203,9 +203,15 @@ impl Group {
         }
         let (is_cut_off, member_count) = (self.world.time.chance(0.6), self.members.len());
         for _ in 0..count {
-            let machine = self.stopped.remove(0);
+            let mut machine = self.stopped.remove(0);
+            machine.drive.take_if(|_| !self.world.time.chance(0.75));
+            let is_empty = machine.drive.is_none();
             self.start_again(machine, is_cut_off);
             self.run_up_to(SECOND);
+            // To an isolated node, two empty ones would look like a restart of its majority.
+            if is_cut_off && is_empty {
+                break;
+            }
         }
         if is_cut_off && count > 0 {
             self.count_isolated_majority();
@@ -227,7 +233,6 @@ impl Group {
     }
 
     fn start_again(&mut self, Machine { name, host, drive }: Machine, is_cut_off: bool) {
-        let drive = drive.filter(|_| self.world.time.chance(0.75));
         let with = if drive.is_some() { "with" } else { "without" };
         self.note(&format!("RETURN of {name} {with} its directory, cut off: {is_cut_off}"));
         self.findings.count(&format!("returns {with} the directory"), 1);
