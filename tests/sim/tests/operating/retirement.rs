@@ -275,6 +275,28 @@ fn a_returning_member_gets_slots_only_once_a_majority_has_stored_its_return() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_leader_returns_after_all_its_followers_were_replaced() {
+    for_seeds("a_leader_returns_after_all_its_followers_were_replaced", SEEDS, |seed| {
+        let keeps = [Persistence::Nothing, Persistence::Keys][seed as usize % 2];
+        let world = &mut cluster(seed, Kind::Store, keeps, 3);
+        partition(world, &[0]);
+        for (old, new) in [(0, 3), (1, 4), (2, 5)] {
+            if old > 0 {
+                world.kill(old);
+            }
+            join(world, new);
+            await_retirement(world, &[old + 1, old + 2, new], old);
+        }
+        write_keys(world, 3);
+        world.network.heal();
+        world.run(LONG);
+        world.settle(LONG);
+        assert_keys(world, 0);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn all_retired_members_together_are_no_quorum() {
     for_seeds("all_retired_members_together_are_no_quorum", SEEDS, |seed| {
         let kind = [Kind::Store, Kind::Cache][seed as usize % 2];

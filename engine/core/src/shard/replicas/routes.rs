@@ -268,12 +268,16 @@ impl<O: Observer> Replicas<O> {
         }
     }
 
-    /// Makes a leader step down if only requests reach its successor, so that no message of the
-    /// new term arrives.
+    /// Makes a replaced leader step down if no message of the new term may arrive: only requests
+    /// reach its successor, or the slot has moved on to nodes that it does not replicate with.
     pub(crate) fn step_down_if_replaced(&mut self, env: &mut ShardEnv, slot: Slot) {
-        if self.group(slot).is_some_and(|group| group.is_leader() && self.is_behind_route(group))
-            && env.peers.takes_only_requests(self.routes.get(slot).leader)
-        {
+        let successor = self.routes.get(slot).leader;
+        let is_replaced_unheard = |group: &Group| {
+            group.is_leader()
+                && self.is_behind_route(group)
+                && (env.peers.takes_only_requests(successor) || !group.config().has(successor))
+        };
+        if self.group(slot).is_some_and(is_replaced_unheard) {
             self.with_group_then_run_effects(env, self.slot_index(slot), Group::step_down);
         }
     }
