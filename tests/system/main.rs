@@ -65,6 +65,7 @@ mod released_data;
 mod removal;
 mod rest;
 mod restart;
+mod retirement;
 mod scripts;
 mod scrub;
 mod security;
