@@ -212,8 +212,8 @@ run_system_tests() {
   # `cargo test` has run the others, on unoptimized programs.
   local which=--ignored
   [ "$full" = no ] || which=--include-ignored
-  run_test system "$which" --skip upgrade:: --skip switches_to_tls --test-threads=4 --show-output \
-    "$@"
+  run_test system "$which" --skip upgrade:: --skip autoscaler:: --skip switches_to_tls \
+    --test-threads=4 --show-output "$@"
 }
 
 stage system 0 nodes "the Rust tests of tests/system, except those of system-data (root)"
@@ -349,6 +349,9 @@ stage_crashes() {
   PICCOLO_CRASHES=100 run_test system --include-ignored --nocapture crash:: outage::one
   PICCOLO_CRASHES=50 run_test system --include-ignored --nocapture outage::three
 }
+
+stage autoscaler full nodes "30 machines are replaced under load, in stores and in a cache"
+stage_autoscaler() { PICCOLO_REPLACEMENTS=30 run_test system --ignored --nocapture autoscaler::; }
 
 stage tls-switch full nodes "a cluster goes from clear text to TLS, node by node under load"
 stage_tls_switch() { run_test system --ignored --nocapture switches_to_tls; }

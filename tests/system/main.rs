@@ -10,6 +10,7 @@
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
 mod acceptance;
+mod autoscaler;
 mod backup;
 mod bad_input;
 mod call;
