@@ -9,12 +9,14 @@ use std::process::Command;
 
 use piccolo_schema::key_slot::slot_of;
 
+use crate::autoscaler::wait_until_ok;
 use crate::collections::models::{
     assert_matches_models, call_line, plan_collections, write_collections,
 };
 use crate::harness::process::{folder, piccolo, run_ok, show};
 use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, Reply, cpu, until};
 use crate::keys::{OLD_KEY, key_file};
+use crate::leave_by_name::assert_leave;
 use crate::loadgen::{
     finish_without_error, finish_without_loss, verify, wait_for_keys, wait_for_writes,
 };
@@ -358,6 +360,50 @@ fn status_warns_of_a_released_node_in_a_cluster_with_users() {
         let warning = "unprotected: old runs a version that does not enforce users";
         status.contains(warning).then_some(()).ok_or(status)
     });
+}
+
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn a_member_that_is_dead_during_an_upgrade_retires_after_it() {
+    if release() < Release::V0_6 {
+        return;
+    }
+    let _cpu = cpu::reserve();
+    let root = folder("upgrade-dead-data");
+    let data = |name: &str| format!("--data-dir={}", root.join(name).display());
+    let flags = ["--down-grace=3", "--shards=1"];
+    let mut cluster = Cluster::start_with("upgrade-dead", 4, &flags, |node| {
+        node.set_program(&released());
+        node.add_flags([data(&node.name).as_str()]);
+    });
+    let mut verify = verify(&cluster, "upgrade-dead", &["--model", "register,counter", "-P", "1"]);
+    wait_for_writes(&cluster, WRITES_PER_STEP);
+    cluster.nodes[3].kill();
+    cluster.settle();
+    (0..3).for_each(|at| restart_as(&mut cluster, at, &piccolo()));
+    // A join ends the warning of a dead member only if that member is retired.
+    cluster.add(&[flags[0], flags[1], &data("e")]);
+    wait_until_ok(&cluster);
+    assert_eq!(cluster.nodes[0].admin.members().unwrap()["d"], "dead");
+    restart_as(&mut cluster, 0, &piccolo());
+    wait_until_ok(&cluster);
+    wait_for_writes(&cluster, WRITES_PER_STEP);
+    finish_without_loss(&mut verify);
+}
+
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn a_leave_by_name_with_a_released_node_on_either_side_says_what_works() {
+    let mut cluster = Cluster::start("upgrade-leave", 1, &[NO_GROUPS]);
+    join_released(&mut cluster, "old");
+    cluster.nodes[1].wait_ready();
+    let [new, old] = [0, 1].map(|at| cluster.nodes[at].admin.0);
+    for (asked, name) in [(new, "old"), (old, "a")] {
+        let printed = assert_leave(asked, &[name], 1, "runs 0.6.0 or earlier");
+        assert!(printed.contains("`piccolo leave ADDR`"), "{printed}");
+    }
+    let printed = run_ok(Command::new(piccolo()).args(["leave", &old.to_string()]));
+    assert!(printed.ends_with("old has left\n"), "{printed}");
 }
 
 fn released() -> PathBuf {
