@@ -12,7 +12,6 @@ the cluster is idle.
 import argparse
 import contextlib
 import csv
-import json
 import signal
 import subprocess
 import tempfile
@@ -34,7 +33,7 @@ Phase = tuple[str, float, float]
 
 
 def loadgen(node: Node, keys: int, *flags: str) -> list[str]:
-    words = [str(LOADGEN), "run", f"127.0.0.1:{node.port}", f"--keys={keys}", "--format=json"]
+    words = [str(LOADGEN), "run", f"127.0.0.1:{node.port}", f"--keys={keys}"]
     return [*words, "--ratio=get=1,set=1", "--connections=50", *flags]
 
 
@@ -57,14 +56,15 @@ def open_loop(node: Node, keys: int, rate: int, series: Path) -> Iterator[None]:
         yield
         return
     command = loadgen(node, keys, f"--rate={rate}", "--duration=60m", f"--series={series}")
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as clients:
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as clients:
         try:
             time.sleep(RECOVERY_SECONDS)
             yield
         finally:
             clients.send_signal(signal.SIGINT)
-        if errors := json.loads(clients.communicate()[0])["errors"]["total"]:
-            raise SystemExit(f"the clients got {errors} errors")
+    # An interrupted run prints no report.
+    if errors := sum(int(row["errors"]) for row in csv.DictReader(series.read_text().splitlines())):
+        raise SystemExit(f"the clients got {errors} errors")
 
 
 @contextlib.contextmanager
