@@ -88,6 +88,10 @@ impl Gossip {
         }
         let is_live = known.id == update.id && known.state.is_live();
         if source == UpdateSource::Table && update.state == State::Dead && is_live {
+            // The others no longer probe that member, so nothing else would confirm a suspicion.
+            if known.state == State::Suspect && known.incarnation == update.incarnation {
+                self.confirm_suspicion(now, &update.name, &[sender], sender);
+            }
             return self.verify_reported_death(update);
         }
         let accusers = std::mem::take(&mut update.accusers);
@@ -346,6 +350,17 @@ mod tests {
                 "the member gets a chance to refute"
             );
         }
+    }
+
+    #[test]
+    fn a_death_from_a_table_confirms_a_suspicion() {
+        let mut gossip = single_node_cluster("me");
+        let suspect = Member { state: State::Suspect, accusers: vec![NodeId(8)], ..member("x", 1) };
+        gossip.merge(Moment(1), NodeId(8), vec![suspect], UpdateSource::Gossip);
+        let dead = Member { state: State::Dead, ..member("x", 1) };
+        gossip.merge(Moment(2), NodeId(9), vec![dead], UpdateSource::Table);
+        let x = gossip.table.get("x").unwrap();
+        assert_eq!((x.state, &x.accusers[..]), (State::Suspect, &[NodeId(8), NodeId(9)][..]));
     }
 
     #[test]
