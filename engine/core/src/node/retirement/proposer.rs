@@ -83,7 +83,9 @@ impl RetirementProposer {
         let mut replacements = self.replacements.assign(state);
         let change = |member: &Member| {
             let current = state.retirements.records.get(&member.name).cloned().unwrap_or_default();
-            let goal = if member.state.is_live() {
+            // A node that has missed the news of a death still lists that member as live.
+            let answers = member.id == state.me() || state.has_recent_reply(member.id);
+            let goal = if member.state.is_live() && answers {
                 MemberRecord::default()
             } else {
                 let stage =
