@@ -40,6 +40,8 @@ pub(crate) struct MemberRecord {
     pub(crate) stage: Stage,
     /// When it was retired, in Unix milliseconds; otherwise 0.
     pub(crate) retired_at_millis: u64,
+    /// The generation of its last instance before the retirement; otherwise 0.
+    pub(crate) generation: u64,
     /// The member that has joined in its absence, and takes its place.
     pub(crate) replaced_by: Option<String>,
 }
@@ -57,11 +59,13 @@ impl MemberRecord {
     /// The inverse of `to_string`. A record of a later release counts as pending, which is safe.
     pub(super) fn parse(value: &str) -> Self {
         let mut words = value.split(' ');
-        let (stage, time) = (words.next(), words.next());
+        let stage = words.next();
         let stage = Stage::ALL.into_iter().find(|it| Some(it.as_str()) == stage);
+        let mut number = || words.next().and_then(|it| it.parse().ok()).unwrap_or(0);
         Self {
             stage: stage.unwrap_or(Stage::Pending),
-            retired_at_millis: time.and_then(|it| it.parse().ok()).unwrap_or(0),
+            retired_at_millis: number(),
+            generation: number(),
             replaced_by: words.next().map(str::to_owned),
         }
     }
@@ -69,7 +73,7 @@ impl MemberRecord {
 
 impl fmt::Display for MemberRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.stage.as_str(), self.retired_at_millis)?;
+        write!(f, "{} {} {}", self.stage.as_str(), self.retired_at_millis, self.generation)?;
         self.replaced_by.iter().try_for_each(|name| write!(f, " {name}"))
     }
 }

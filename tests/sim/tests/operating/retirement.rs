@@ -222,6 +222,60 @@ fn beside_an_older_release_an_outage_waits_for_a_retired_member() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn no_member_retires_until_all_live_ones_are_upgraded() {
+    for_seeds("no_member_retires_until_all_live_ones_are_upgraded", SEEDS, |seed| {
+        let kind = [Kind::Store, Kind::Cache][seed as usize % 2];
+        let world = &mut cluster(seed, kind, Persistence::Members, 4);
+        world.hosts[4].compatible_with = Some("0.6.0".parse().unwrap());
+        join(world, 4);
+        world.settle(LONG);
+        world.kill(0);
+        world.run(LONG);
+        assert_eq!(retirement(world, 1, 0), None);
+        world.hosts[4].compatible_with = None;
+        crash_and_restart(world, &[4]);
+        await_retirement(world, &[1, 2, 3, 4], 0);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_member_that_has_run_since_its_retirement_is_retired_anew() {
+    for_seeds("a_member_that_has_run_since_its_retirement_is_retired_anew", SEEDS, |seed| {
+        let world = &mut cluster(seed, Kind::Store, Persistence::Members, 3);
+        replace(world, 0, 3);
+        // As under an older release, its return is not stored.
+        (2..4).for_each(|host| world.drive(host).set_failing(true));
+        join(world, 0);
+        world.run(5 * SECOND);
+        world.kill(0);
+        crash_and_restart(world, &[1]);
+        world.run(5 * SECOND);
+        assert_eq!(retirement(world, 1, 0), None);
+        (2..4).for_each(|host| world.drive(host).set_failing(false));
+        await_retirement(world, &[1, 2, 3], 0);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_minority_with_all_slots_retires_nobody() {
+    for_seeds("a_minority_with_all_slots_retires_nobody", SEEDS, |seed| {
+        let world = &mut cluster(seed, Kind::Store, Persistence::Keys, 3);
+        world.pause_rebalancing(0, true);
+        world.run(2 * SECOND);
+        (3..7).for_each(|host| join(world, host));
+        world.run(10 * SECOND);
+        assert!((3..7).all(|host| !has_slots(world, host)));
+        partition(world, &[0, 1, 2]);
+        world.run(LONG);
+        assert!((3..7).all(|member| retirement(world, 0, member).is_none()));
+        assert!(!is_ok(&call(world, 0, "CONFIG SET bf-initial-size 7")));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_cache_that_loses_most_nodes_waits_only_if_it_may_have_forgotten_a_return() {
     let name = "a_cache_that_loses_most_nodes_waits_only_if_it_may_have_forgotten_a_return";
     for_seeds(name, SEEDS, |seed| {

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use piccolo_gossip::{Member, NodeReport};
-use piccolo_schema::features::{RELEASE_0_7, has};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
-use super::is_absent;
 use super::replacements::Replacements;
+use super::{is_absent, is_older};
 use crate::node::NodeState;
+use crate::quorum::{Tie, is_quorum};
 use crate::users::{MemberRecord, RecordChange, Stage, StoredSettings};
 
 /// How long the reports must show that the slots need no absent member. They lag behind a failure
@@ -36,7 +36,8 @@ impl RetirementProposer {
     /// Call this with each refresh of the view.
     pub(in crate::node) fn observe(&mut self, state: &NodeState, now: Moment) {
         self.replacements.observe(state, now);
-        let overdue = state.expected_members().filter(|it| is_overdue(state, it));
+        let may_retire = state.may_omit_retired_members();
+        let overdue = state.expected_members().filter(|it| may_retire && is_overdue(state, it));
         let unneeded = overdue.filter(|it| is_unneeded(state, it, now)).map(|it| it.id).collect();
         if self.unneeded != unneeded {
             (self.unneeded, self.unneeded_since) = (unneeded, now);
@@ -65,9 +66,7 @@ impl RetirementProposer {
         }
         let earlier = state.members().take_while(|it| it.id != state.me());
         let proposes = |it: &&Member| {
-            state.counts_toward_majority(it)
-                && state.has_recent_reply(it.id)
-                && has(it.features, RELEASE_0_7)
+            state.counts_toward_majority(it) && state.has_recent_reply(it.id) && !is_older(it)
         };
         let is_own_turn =
             now.since(self.due_since) >= TURN * earlier.filter(proposes).count() as u32;
@@ -81,6 +80,7 @@ impl RetirementProposer {
         now: Moment,
     ) -> Vec<RecordChange> {
         let mut replacements = self.replacements.assign(state);
+        replacements.retain(|_, _| state.may_omit_retired_members());
         let change = |member: &Member| {
             let current = state.retirements.records.get(&member.name).cloned().unwrap_or_default();
             // A node that has missed the news of a death still lists that member as live.
@@ -88,10 +88,13 @@ impl RetirementProposer {
             let goal = if member.state.is_live() && answers {
                 MemberRecord::default()
             } else {
-                let stage =
-                    if self.is_retiring(member, now) { Stage::Retired } else { current.stage };
+                let (stage, generation) = if self.is_retiring(member, now) {
+                    (Stage::Retired, member.generation)
+                } else {
+                    (current.stage, current.generation)
+                };
                 let replaced_by = replacements.remove(&member.id).or(current.replaced_by.clone());
-                MemberRecord { stage, replaced_by, ..current }
+                MemberRecord { stage, generation, replaced_by, ..current }
             };
             let record = MemberRecord { stage: current.stage.toward(goal.stage), ..goal };
             (record != current).then(|| table.record_change(&member.name, record))
@@ -117,6 +120,13 @@ fn is_unneeded(state: &NodeState, member: &Member, now: Moment) -> bool {
     let replicas = state.target.placement.replicas();
     // Only one side of a partition can have all slots, unless single replicas were recreated.
     if replicas == 1 && !state.members.majority || state.shard_totals.unrouted > 0 {
+        return false;
+    }
+    // Members without slots may be a majority, which could change the settings by itself.
+    let seen = state
+        .members()
+        .filter(|it| state.counts_toward_majority(it) && state.member_instances.was_live(it.id));
+    if !is_quorum(seen.map(|it| it.state.is_live()), Tie::WonByLowestName) {
         return false;
     }
     let is_current = |id| id == state.me() || state.has_recent_reply(id);

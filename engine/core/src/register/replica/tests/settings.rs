@@ -36,6 +36,7 @@ fn stored_records_of_members_open() {
     let retired = MemberRecord {
         stage: Stage::Retired,
         retired_at_millis: 1_799_120_000_000,
+        generation: 1_799_110_000_000,
         replaced_by: Some("db4".into()),
     };
     let records: Vec<_> = table.member_records().collect();
@@ -54,7 +55,7 @@ fn a_record_changes_only_if_the_proposer_has_read_its_latest_value() {
         assert_eq!(cluster.change(at, change(stage)), Ok(None));
     }
     cluster.run(SECOND);
-    assert!(all_store(&cluster, "member:db1", "pending 0"));
+    assert!(all_store(&cluster, "member:db1", "pending 0 0"));
 }
 
 #[test]
