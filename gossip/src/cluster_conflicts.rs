@@ -190,7 +190,8 @@ impl ClusterConflicts {
         table: &Table,
         cluster: ClusterId,
     ) -> (usize, usize) {
-        let members = || table.iter().filter(|member| member.state != State::Left);
+        let members =
+            || table.iter().filter(|it| it.state != State::Left && !table.retired.contains(&it.id));
         let runs_there = |member: &&Member| {
             self.members_in_other_clusters.get(&member.name).is_some_and(|moved| {
                 let fresh = now.since(moved.seen_at) < OTHER_CLUSTER_SIGHTING_TTL;

@@ -28,7 +28,7 @@ mod tests;
 
 pub use leave::RemoveError;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -160,8 +160,6 @@ pub struct Gossip {
 
     /// The membership table, including this node.
     table: Table,
-    /// The absent members that the cluster does without.
-    retired: BTreeSet<NodeId>,
     detector: FailureDetector,
     /// The membership updates that are still to be gossiped.
     retransmits: RetransmitQueue,
@@ -259,7 +257,6 @@ impl Gossip {
             seeds: Vec::new(),
             has_seed_names: matches!(start, Start::Join { .. }),
             table,
-            retired: BTreeSet::new(),
             detector,
             retransmits: RetransmitQueue::default(),
             last_round_table_digest: None,

@@ -1,7 +1,7 @@
 //! The member table: one entry per name, with incrementally maintained digests for anti-entropy.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Values;
+use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_schema::ids::NodeId;
 
@@ -23,6 +23,8 @@ pub(crate) struct Table {
     left_count: usize,
     /// For each hash range of names: the XOR of its members' digests, for anti-entropy.
     range_digests: [u64; DIGEST_RANGES],
+    /// The absent members that the cluster does without.
+    pub(crate) retired: BTreeSet<NodeId>,
 }
 
 impl Default for Table {
@@ -35,6 +37,7 @@ impl Default for Table {
             live_without_encryption_count: 0,
             left_count: 0,
             range_digests: [0; DIGEST_RANGES],
+            retired: BTreeSet::new(),
         }
     }
 }

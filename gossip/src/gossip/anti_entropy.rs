@@ -133,7 +133,7 @@ impl Gossip {
     /// delay the search for the others.
     #[doc(hidden)]
     pub fn set_retired(&mut self, retired: BTreeSet<NodeId>) {
-        self.retired = retired;
+        self.table.retired = retired;
     }
 
     /// Pings one absent member, one retired member, and one seed that is not a live member. Also
@@ -150,7 +150,7 @@ impl Gossip {
             self.table.iter().filter(|member| !member.state.is_live() && member.is_name_reserved());
         let (retired, expected): (Vec<_>, Vec<_>) = away
             .map(|member| (member.peer, member.id))
-            .partition(|it| self.retired.contains(&it.1));
+            .partition(|it| self.table.retired.contains(&it.1));
         for members in [expected, retired] {
             if let Some((to, id)) = members.choose(&mut self.rng).copied() {
                 self.ping(now, to, id);

@@ -1,6 +1,8 @@
 //! The comparison of passwords, which keeps a new node out of a cluster that it was not meant for.
 //! It prevents accidents only: a node that sends no proofs is admitted.
 
+use std::net::SocketAddr;
+
 use piccolo_schema::features::{KEPT_DIRECTORY, RELEASE_0_7};
 use piccolo_schema::ids::NodeId;
 
@@ -62,8 +64,13 @@ impl Gossip {
         };
         let name = &message.from_name;
         let mut roster = self.pending_join.rejoin.iter().flat_map(|it| it.roster.expected());
+        // A default name may be an address, which the next machine gets too.
+        let may_be_reused = |it: &Member| {
+            name.parse::<SocketAddr>().is_ok()
+                && (it.state == State::Dead || self.table.retired.contains(&it.id))
+        };
         let is_member = self.cluster.is_some()
-            && self.table.get(name).is_some_and(Member::is_name_reserved)
+            && self.table.get(name).is_some_and(|it| it.is_name_reserved() && !may_be_reused(it))
             || roster.any(|listed| listed.name == *name);
         !is_member && passwords.for_joins.conflict_with(message.from, proofs)
     }

@@ -189,7 +189,7 @@ impl Gossip {
             return;
         }
         let missing =
-            self.table.iter().filter(|it| is_missing(it) && !self.retired.contains(&it.id));
+            self.table.iter().filter(|it| is_missing(it) && !self.table.retired.contains(&it.id));
         let mut addresses: Vec<_> = missing.map(|member| member.peer).collect();
         let (drawn, _) = addresses.partial_shuffle(&mut self.rng, self.config.gossip_fanout);
         for address in drawn.iter().copied() {

@@ -342,6 +342,23 @@ fn a_member_that_restarts_with_another_password_is_admitted_and_reported() {
 }
 
 #[test]
+fn the_address_of_a_dead_member_is_a_new_name() {
+    for_seeds("the_address_of_a_dead_member_is_a_new_name", 0..16, |seed| {
+        let mut world = World::new(seed, 0.05);
+        form(&mut world, &[Passwords(b"a"); 2]);
+        let index = world.add(&address(3).to_string(), &[address(1)]);
+        configure(&mut world, index, Passwords(b"a"));
+        world.start(index, JOIN_ONLY);
+        converge(&mut world);
+        world.crash(index);
+        world.run(seconds(30));
+        configure(&mut world, index, Passwords(b"b"));
+        world.start(index, JOIN_ONLY);
+        assert_refused(&mut world, index);
+    });
+}
+
+#[test]
 fn one_member_with_another_password_keeps_no_newcomer_out() {
     for_seeds("one_member_with_another_password_keeps_no_newcomer_out", 0..16, |seed| {
         let mut world = World::new(seed, 0.05);
