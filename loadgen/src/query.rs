@@ -49,6 +49,8 @@ pub(crate) fn hides_cluster(
         match identity {
             Ok(Identity::Node { .. }) => false,
             Err(LinkError::Protocol(error)) => error.is_permanent(),
+            // A node that is slow now must still be checked later.
+            Err(LinkError::Socket(error)) => error.kind() != ErrorKind::WouldBlock,
             _ => true,
         }
     })

@@ -52,6 +52,9 @@ pub enum ServerError {
     /// The server refuses all writes.
     #[doc(hidden)]
     ReadOnly,
+    /// The server is in protected mode, and closes the connection.
+    #[doc(hidden)]
+    Denied,
 }
 
 /// The cause of an error that has only the code `ERR`.
@@ -128,6 +131,7 @@ impl ServerError {
             b"BUSY" => Self::Busy,
             b"MISCONF" => Self::Disk,
             b"READONLY" => Self::ReadOnly,
+            b"DENIED" => Self::Denied,
             b"OOM" => Self::OutOfMemory { has_advice: has(b"--max-memory") },
             b"TRYAGAIN" => Self::TryAgain,
             b"MASTERDOWN" => Self::MasterDown,

@@ -47,7 +47,7 @@ impl IdentityQuery {
 
     /// Interprets the encoded reply to [`Self::command`].
     pub fn on_reply(self, reply: &[u8]) -> IdentityStep {
-        if let Some(text) = error_text(reply).filter(|it| is_temporary(ServerError::of(it))) {
+        if let Some(text) = error_text(reply).filter(|it| is_refusal(ServerError::of(it))) {
             return IdentityStep::Refused(text.to_vec());
         }
         match self {
@@ -78,12 +78,17 @@ impl IdentityQuery {
     }
 }
 
-/// After such an error, the server might serve requests without ever having been checked.
-fn is_temporary(error: ServerError) -> bool {
-    use ServerError::{Busy, ClusterDown, Generic, Loading, TryAgain};
+/// After such an error, the server closes the connection, or might serve requests without ever
+/// having been checked.
+fn is_refusal(error: ServerError) -> bool {
+    use ServerError::{Busy, ClusterDown, Denied, Generic, Loading, TryAgain};
     matches!(
         error,
-        Busy | ClusterDown | Loading | TryAgain | Generic(Cause::TooManyClients | Cause::Leaving)
+        Busy | ClusterDown
+            | Denied
+            | Loading
+            | TryAgain
+            | Generic(Cause::TooManyClients | Cause::Leaving)
     )
 }
 
@@ -149,5 +154,6 @@ mod tests {
     #[test]
     fn a_server_that_cannot_tell_now_is_not_taken_for_one_that_never_tells() {
         assert_eq!(identify(&[OLD_HELLO, "-BUSY script\r\n"]), Err(b"BUSY script".to_vec()));
+        assert_eq!(identify(&["-DENIED protected\r\n"]), Err(b"DENIED protected".to_vec()));
     }
 }

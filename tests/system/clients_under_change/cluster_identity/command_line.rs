@@ -3,16 +3,16 @@
 use std::fs;
 use std::process::Command;
 
-use super::{key_count, replace_with_other_cluster};
+use super::{key_count, recreate, replace_with_other_cluster};
 use crate::backup::backup;
 use crate::harness::process::{folder, piccolo};
 use crate::harness::{Cluster, HANG_TIMEOUT, Node, Process, Reply};
 
-fn start_recorder(case: &str, from: &str) -> Process {
+fn start_recorder(case: &str, from: &str, flags: &[&str]) -> Process {
     let folder = folder(&format!("{case}-recorder"));
     fs::create_dir_all(folder.join("store")).unwrap();
     let mut command = backup(&folder.join("store/"), from);
-    command.arg("--follow");
+    command.arg("--follow").args(flags);
     let recorder = Process::start("recorder", command, &folder);
     recorder.wait_for_output("recording the changes");
     recorder
@@ -21,10 +21,20 @@ fn start_recorder(case: &str, from: &str) -> Process {
 #[test]
 fn a_recorder_stops_when_its_cluster_is_replaced() {
     let mut node = Node::start_single("identity-recorder", &[]);
-    let mut recorder = start_recorder("identity-recorder", &node.client.to_string());
+    let mut recorder = start_recorder("identity-recorder", &node.client.to_string(), &[]);
     let _other = replace_with_other_cluster(&mut node, "identity-recorder", &[]);
     assert_eq!(recorder.wait(HANG_TIMEOUT).code(), Some(1), "{}", recorder.printed());
     assert!(recorder.printed().contains("belongs to another cluster"), "{}", recorder.printed());
+}
+
+#[test]
+fn a_recorder_stops_when_a_new_cluster_has_some_of_its_addresses() {
+    let mut cluster = Cluster::start("identity-some", 2, &[]);
+    let from = [0, 1].map(|at| cluster.nodes[at].client.to_string()).join(",");
+    let mut recorder = start_recorder("identity-some", &from, &["--wait=3"]);
+    let _other = recreate(&mut cluster, "identity-some", &[]);
+    assert_eq!(recorder.wait(HANG_TIMEOUT).code(), Some(1), "{}", recorder.printed());
+    assert!(recorder.printed().contains("and start again"), "{}", recorder.printed());
 }
 
 #[test]
@@ -32,7 +42,7 @@ fn a_recorder_passes_over_an_address_of_another_cluster() {
     let mut cluster = Cluster::start("identity-addresses", 3, &[]);
     let other = Node::start_single("identity-addresses-other", &[]);
     let from = [&cluster.nodes[2], &other, &cluster.nodes[0]].map(|it| it.client.to_string());
-    let mut recorder = start_recorder("identity-addresses", &from.join(","));
+    let mut recorder = start_recorder("identity-addresses", &from.join(","), &[]);
     cluster.nodes[2].stop();
     recorder.wait_for_output(&format!("{}, which belongs to another cluster", other.client));
     recorder.signal("TERM");

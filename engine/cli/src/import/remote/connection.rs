@@ -1,7 +1,7 @@
 //! A connection that reconnects and retries on transient errors, so every request of an import must
 //! be idempotent.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) struct RetryingConnection {
     /// `None` until connected, and after an I/O error, when replies may still be in flight.
     socket: Option<RespSocket>,
     /// The addresses at which the last connection has led to another cluster.
-    foreign_addresses: BTreeSet<String>,
+    foreign_addresses: BTreeMap<String, Mismatch>,
     /// The database that `socket` has selected.
     selected_database: u64,
     /// How many sockets it has opened. The server keeps some state only for one, such as tracking.
@@ -68,7 +68,7 @@ impl RetryingConnection {
             address,
             alternatives,
             socket: None,
-            foreign_addresses: BTreeSet::new(),
+            foreign_addresses: BTreeMap::new(),
             selected_database: 0,
             socket_count: 0,
             has_server_ever_replied: false,
@@ -147,7 +147,12 @@ impl RetryingConnection {
                 deadline = Deadline::after(self.timeout);
             }
             if deadline.remaining().is_none() || interrupt::is_requested() {
-                return Err(ImportError::GaveUp(self.address.to_string(), reason, seconds));
+                // A recreated cluster may have only some of the addresses.
+                let foreign = self.foreign_addresses.first_key_value();
+                return Err(match foreign.filter(|_| !interrupt::is_requested()) {
+                    Some((address, mismatch)) => replaced_error(address, mismatch),
+                    None => ImportError::GaveUp(self.address.to_string(), reason, seconds),
+                });
             }
             if self.shows_progress() && !std::mem::replace(&mut has_printed, true) {
                 print_line(&format!("waiting up to {seconds} s for {}: {reason}", self.address));
@@ -240,7 +245,7 @@ impl RetryingConnection {
 
     /// Opens a socket, sends AUTH if there are credentials, and checks the server's cluster.
     fn connect(&mut self) -> Result<RespSocket, AttemptError> {
-        let was_foreign = self.foreign_addresses.remove(&self.address.host_and_port);
+        let was_foreign = self.foreign_addresses.remove(&self.address.host_and_port).is_some();
         let mut socket = RespSocket::connect(&self.address)?;
         (self.selected_database, self.socket_count) = (0, self.socket_count + 1);
         if self.has_only_small_requests {
@@ -251,8 +256,11 @@ impl RetryingConnection {
         }
         if let Some(reply) = socket.set_up(&Handshake::auth(&self.address.credentials))? {
             let why = describe_auth_error(&reply);
+            // The password has worked at another address, so this one may be another cluster's.
+            let may_be_foreign =
+                !self.alternatives.is_empty() && self.address.first_identity.get().is_some();
             // The server's message may repeat the password.
-            return Err(if is_transient(&reply) {
+            return Err(if may_be_foreign || is_transient(&reply) {
                 AttemptError::Transient(format!("it {why}"))
             } else {
                 AttemptError::Permanent(self.address.unusable_error(why))
@@ -280,8 +288,14 @@ impl RetryingConnection {
             socket.send([query]).and_then(|()| socket.receive().map(<[u8]>::to_vec))
         })?;
         self.has_server_ever_replied = true;
-        let identity = identity
-            .map_err(|why| AttemptError::Transient(String::from_utf8_lossy(&why).into()))?;
+        let identity = identity.map_err(|why| {
+            let why = String::from_utf8_lossy(&why).into_owned();
+            if ServerError::of(&why) == ServerError::Denied {
+                AttemptError::Permanent(ImportError::Refused(self.address.to_string(), why))
+            } else {
+                AttemptError::Transient(why)
+            }
+        })?;
         Ok(match identity {
             Identity::Unknown => Ok(()),
             Identity::Node { cluster: ClusterId::NONE, .. } => Err(Mismatch::NoCluster),
@@ -294,13 +308,10 @@ impl RetryingConnection {
 
     /// The error is permanent once no other address is left.
     fn on_foreign_address(&mut self, mismatch: Mismatch, was_foreign: bool) -> AttemptError {
-        self.foreign_addresses.insert(self.address.host_and_port.clone());
-        if self.alternatives.iter().all(|it| self.foreign_addresses.contains(&it.host_and_port)) {
-            let why = io::Error::other(Replaced(mismatch));
-            return AttemptError::Permanent(ImportError::Unreachable(
-                self.address.to_string(),
-                why,
-            ));
+        self.foreign_addresses.insert(self.address.host_and_port.clone(), mismatch.clone());
+        let is_foreign = |it: &Address| self.foreign_addresses.contains_key(&it.host_and_port);
+        if self.alternatives.iter().all(is_foreign) {
+            return AttemptError::Permanent(replaced_error(&self.address.to_string(), &mismatch));
         }
         if !was_foreign {
             print_line(&format!("warning: not using {}, which {mismatch}", self.address));
@@ -333,6 +344,10 @@ impl RetryingConnection {
             (_, true) => Ok(error.to_string()),
         }
     }
+}
+
+fn replaced_error(address: &str, mismatch: &Mismatch) -> ImportError {
+    ImportError::Unreachable(address.to_owned(), io::Error::other(Replaced(mismatch.clone())))
 }
 
 pub(crate) fn is_transient(reply: &[u8]) -> bool {
