@@ -188,7 +188,10 @@ impl Group {
             self.retiring = Some(name.clone());
         }
         if departure != Departure::Isolation {
-            self.stopped.push(Machine { name, host, drive: self.world.hosts[host].drive.take() });
+            // A node that has left is no member, and later members refuse its directory.
+            let drive =
+                self.world.hosts[host].drive.take().filter(|_| departure != Departure::Leave);
+            self.stopped.push(Machine { name, host, drive });
         }
         Ok(())
     }
