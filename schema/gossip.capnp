@@ -147,7 +147,7 @@ struct Report {
   missingKibibytes @63 :UInt32;
   followed @64 :Bool;      # `piccolo import --follow` reads the changes of the slots that it leads
   rebalancingPace @65 :UInt8; # that its clients tolerate: 1 least to 4 full, 5 idle; 0 if unknown
-  stopping @66 :Bool;      # it was told to stop, even during a leave
+  stopping @66 :Bool;      # it was told to stop, even during a leave, or to leave urgently
 }
 
 struct RelayedReport {
@@ -167,6 +167,7 @@ struct LeaveRequest {
     watch @1;              # the receiver delays its exit until it has sent the outcome
     start @2;
     cancel @3;
+    startUrgent @4;        # as `start`, and migrations do not yield to clients
   }
 }
 

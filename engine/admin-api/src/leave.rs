@@ -8,6 +8,9 @@ use crate::status::{LeaveProgress, MemberState, MovesHealth};
 pub const DEPARTURE_PATH: &str = "/v1/cluster/departure";
 /// `POST`, with `?name=`: starts the leave of that member.
 pub const START_PATH: &str = "/v1/cluster/leave";
+
+/// The parameter of a leave whose migrations do not yield to clients.
+pub const URGENT_QUERY: &str = "urgent=true";
 /// `POST`, with `?name=`: cancels it.
 pub const CANCEL_PATH: &str = "/v1/cluster/leave/cancel";
 

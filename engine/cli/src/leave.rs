@@ -10,7 +10,9 @@ mod target;
 use std::io::Write;
 
 use clap::{Arg, Args, Command};
+use piccolo_admin_api::FORCE_REMOVAL_QUERY;
 use piccolo_admin_api::forecast::LeaveForecast;
+use piccolo_admin_api::leave::URGENT_QUERY;
 use piccolo_text::plural::{join_names, names_phrase};
 use serde_json::json;
 
@@ -49,11 +51,14 @@ pub struct LeaveModeFlags {
     /// Start even if the other nodes lack room; the leave then waits until they have it
     #[arg(long)]
     force: bool,
+    /// Migrate without yielding to clients, because the machine ends soon
+    #[arg(long)]
+    urgent: bool,
     /// Only show how full the other nodes would be; exit with 1 if the leave would be refused
     #[arg(long)]
     dry_run: bool,
     /// Cancel a leave: the node stays a member, and its slots migrate back
-    #[arg(long, conflicts_with_all = ["force", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["force", "urgent", "dry_run"])]
     cancel: bool,
 }
 
@@ -121,7 +126,9 @@ impl LeaveModeFlags {
             terminal::confirm(&question, &mut std::io::stdin().lock(), out)?;
         }
         // A part of a group that fits may not fit, such as half of a zone.
-        group::leave(leavers, self.force || names.len() > 1, flags, out)?;
+        let force = (self.force || names.len() > 1).then_some(FORCE_REMOVAL_QUERY);
+        let query = Vec::from_iter(force.into_iter().chain(self.urgent.then_some(URGENT_QUERY)));
+        group::leave(leavers, &query, flags, out)?;
         let text = names_phrase(&names, "has left", "have left");
         let left = if self.nodes.is_empty() { json!(names[0]) } else { json!(all_names) };
         let json = json!({ "left": left, "warnings": warnings });

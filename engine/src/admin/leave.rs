@@ -2,6 +2,7 @@
 
 use hyper::StatusCode;
 use piccolo_admin_api::FORCE_REMOVAL_QUERY;
+use piccolo_admin_api::leave::URGENT_QUERY;
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_http::{percent, query};
 use serde_json::{Value, json};
@@ -45,10 +46,14 @@ pub(super) fn start(
     diagnostics: &Diagnostics,
     requests: &Requests,
 ) -> Reply {
-    if status.leaving {
-        return json(StatusCode::ACCEPTED, &json!({ "leaving": status.name }));
-    }
-    match check(&status.name, query, status, diagnostics) {
+    let checked = if status.leaving {
+        Ok(json!({ "leaving": status.name }))
+    } else {
+        check(&status.name, query, status, diagnostics)
+    };
+    match checked {
+        Ok(reply) if is_urgent(query) => accept(requests, Request::LeaveUrgently, &reply),
+        Ok(reply) if status.leaving => json(StatusCode::ACCEPTED, &reply),
         Ok(reply) => accept(requests, AdminRequest::Leave, &reply),
         Err(reason) => problem(StatusCode::CONFLICT, &reason),
     }
@@ -77,6 +82,10 @@ pub(super) fn check(
 
 pub(super) fn is_forced(query: Option<&str>) -> bool {
     query.is_some_and(|query| query.split('&').any(|pair| pair == FORCE_REMOVAL_QUERY))
+}
+
+pub(super) fn is_urgent(query: Option<&str>) -> bool {
+    query.is_some_and(|query| query.split('&').any(|pair| pair == URGENT_QUERY))
 }
 
 /// Asks the reactor to cancel this node's leave, if there is one, and replies 202. Replies 409 if

@@ -179,7 +179,9 @@ impl NamedLeave<'_> {
     async fn ask(&self, member: &MemberStatus) -> Result<Option<LeaveProgress>, Failure> {
         let to = NodeId(u128::from_str_radix(&member.id, 16).map_err(|_| Failure::Silent)?);
         let number = SysRng.try_next_u64().map_err(|_| Failure::Silent)?;
-        let (mut answers, action) = (self.requests.subscribe_to_leave_answers(), self.action);
+        let mut answers = self.requests.subscribe_to_leave_answers();
+        let is_urgent = self.action == LeaveAction::Start && leave::is_urgent(self.query);
+        let action = if is_urgent { LeaveAction::StartUrgent } else { self.action };
         let mut request = LeaveRequest { number, action, change_count: 0, proof: Vec::new() };
         for _ in 0..ATTEMPTS_MAX {
             if let Some(token) = &self.token {

@@ -35,6 +35,7 @@ pub enum AdminRequest {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     Admin(AdminRequest),
+    LeaveUrgently,
     CancelLeave,
     SendLeaveMessage(NodeId, LeaveMessage),
 }

@@ -394,6 +394,7 @@ impl Reactor {
         while let Some(request) = self.admin_requests.next_request() {
             match request {
                 Request::Admin(request) => self.on_admin_request(now, request),
+                Request::LeaveUrgently => self.leave_urgently(now),
                 Request::CancelLeave => self.node.cancel_leave(now),
                 Request::SendLeaveMessage(to, message) => self.send_leave_message(now, to, message),
             }

@@ -29,6 +29,8 @@ pub enum LeaveAction {
     Start = 2,
     /// Stay a member.
     Cancel = 3,
+    /// Start to leave, with migrations that do not yield to clients.
+    StartUrgent = 4,
 }
 
 /// The sender repeats it until it gets an answer.
@@ -83,7 +85,7 @@ pub struct LeaveAnswer {
 impl LeaveAction {
     /// Whether it starts or cancels a leave.
     pub const fn is_change(self) -> bool {
-        matches!(self, Self::Start | Self::Cancel)
+        matches!(self, Self::Start | Self::StartUrgent | Self::Cancel)
     }
 }
 
@@ -110,6 +112,7 @@ impl LeaveRequest {
             LeaveAction::Watch => leave_request::Action::Watch,
             LeaveAction::Start => leave_request::Action::Start,
             LeaveAction::Cancel => leave_request::Action::Cancel,
+            LeaveAction::StartUrgent => leave_request::Action::StartUrgent,
         });
         to.set_change_count(self.change_count);
         to.set_proof(&self.proof);
@@ -123,6 +126,7 @@ impl LeaveRequest {
                 leave_request::Action::Watch => LeaveAction::Watch,
                 leave_request::Action::Start => LeaveAction::Start,
                 leave_request::Action::Cancel => LeaveAction::Cancel,
+                leave_request::Action::StartUrgent => LeaveAction::StartUrgent,
             },
             change_count: from.get_change_count(),
             proof: from.get_proof()?.to_vec(),

@@ -6483,6 +6483,7 @@ pub mod leave_request {
         Watch = 1,
         Start = 2,
         Cancel = 3,
+        StartUrgent = 4,
     }
 
     impl ::capnp::introspect::Introspect for Action {
@@ -6518,6 +6519,7 @@ pub mod leave_request {
                 1 => ::core::result::Result::Ok(Self::Watch),
                 2 => ::core::result::Result::Ok(Self::Start),
                 3 => ::core::result::Result::Ok(Self::Cancel),
+                4 => ::core::result::Result::Ok(Self::StartUrgent),
                 n => ::core::result::Result::Err(::capnp::NotInSchema(n)),
             }
         }
@@ -6532,7 +6534,7 @@ pub mod leave_request {
         const TYPE_ID: u64 = 0xabfc_a29a_7e21_34e9u64;
     }
     mod action {
-        pub(crate) static ENCODED_NODE: [::capnp::Word; 35] = [
+        pub(crate) static ENCODED_NODE: [::capnp::Word; 40] = [
             ::capnp::word(0, 0, 0, 0, 5, 0, 6, 0),
             ::capnp::word(233, 52, 33, 126, 154, 162, 252, 171),
             ::capnp::word(26, 0, 0, 0, 2, 0, 0, 0),
@@ -6542,7 +6544,7 @@ pub mod leave_request {
             ::capnp::word(21, 0, 0, 0, 10, 1, 0, 0),
             ::capnp::word(37, 0, 0, 0, 7, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
-            ::capnp::word(33, 0, 0, 0, 103, 0, 0, 0),
+            ::capnp::word(33, 0, 0, 0, 127, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(103, 111, 115, 115, 105, 112, 46, 99),
@@ -6551,23 +6553,28 @@ pub mod leave_request {
             ::capnp::word(116, 46, 65, 99, 116, 105, 111, 110),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 1, 0, 1, 0),
-            ::capnp::word(16, 0, 0, 0, 1, 0, 2, 0),
+            ::capnp::word(20, 0, 0, 0, 1, 0, 2, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
-            ::capnp::word(41, 0, 0, 0, 50, 0, 0, 0),
+            ::capnp::word(53, 0, 0, 0, 50, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(1, 0, 0, 0, 0, 0, 0, 0),
-            ::capnp::word(33, 0, 0, 0, 50, 0, 0, 0),
+            ::capnp::word(45, 0, 0, 0, 50, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(2, 0, 0, 0, 0, 0, 0, 0),
-            ::capnp::word(25, 0, 0, 0, 50, 0, 0, 0),
+            ::capnp::word(37, 0, 0, 0, 50, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(3, 0, 0, 0, 0, 0, 0, 0),
-            ::capnp::word(17, 0, 0, 0, 58, 0, 0, 0),
+            ::capnp::word(29, 0, 0, 0, 58, 0, 0, 0),
+            ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
+            ::capnp::word(4, 0, 0, 0, 0, 0, 0, 0),
+            ::capnp::word(21, 0, 0, 0, 98, 0, 0, 0),
             ::capnp::word(0, 0, 0, 0, 0, 0, 0, 0),
             ::capnp::word(113, 117, 101, 114, 121, 0, 0, 0),
             ::capnp::word(119, 97, 116, 99, 104, 0, 0, 0),
             ::capnp::word(115, 116, 97, 114, 116, 0, 0, 0),
             ::capnp::word(99, 97, 110, 99, 101, 108, 0, 0),
+            ::capnp::word(115, 116, 97, 114, 116, 85, 114, 103),
+            ::capnp::word(101, 110, 116, 0, 0, 0, 0, 0),
         ];
         pub(crate) fn get_annotation_types(
             child_index: Option<u16>,

@@ -38,7 +38,7 @@ pub(super) fn find(targets: Vec<Target>) -> Result<Vec<Leaver>, CliError> {
 /// Asks all nodes to leave, and shows their progress until each has left or failed.
 pub(super) fn leave(
     leavers: Vec<Leaver>,
-    force: bool,
+    query: &[&str],
     flags: &LeaveFlags,
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
@@ -49,7 +49,7 @@ pub(super) fn leave(
         let spawn = |(index, leaver): (usize, Leaver)| {
             let sender = sender.clone();
             scope.spawn(move || {
-                leaver.start(force)?;
+                leaver.start(query)?;
                 let outcome = leaver.wait_until_left(seconds, interval, |status| {
                     let sent = sender.send((index, Some(status.clone())));
                     sent.map_err(|_| CliError::Output(ErrorKind::BrokenPipe.into()))

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use piccolo_admin_api::AWAIT_LEAVE_OUTCOME_QUERY;
 use piccolo_admin_api::leave::{CANCEL_PATH, START_PATH};
 use piccolo_admin_api::status::{MemberState, Status};
-use piccolo_admin_api::{AWAIT_LEAVE_OUTCOME_QUERY, FORCE_REMOVAL_QUERY};
 use serde::de::DeserializeOwned;
 
 use super::relay::{Relay, retry};
@@ -55,15 +55,15 @@ impl Leaver {
         if self.relay.is_some() { retry(fetch) } else { fetch() }
     }
 
-    /// Asks the node to leave. Unless forced, it first checks that the others have room.
-    pub(super) fn start(&self, force: bool) -> Result<(), CliError> {
-        self.post("/v1/node/leave", START_PATH, force)
+    /// Asks the node to leave. `query` has the parameters of the request.
+    pub(super) fn start(&self, query: &[&str]) -> Result<(), CliError> {
+        self.post("/v1/node/leave", START_PATH, query)
     }
 
     /// Asks the node to stay, and waits until it does.
     pub(super) fn cancel(&self) -> Result<(), CliError> {
         let name = self.status.name.clone();
-        match self.post("/v1/node/leave/cancel", CANCEL_PATH, false) {
+        match self.post("/v1/node/leave/cancel", CANCEL_PATH, &[]) {
             Err(CliError::Refused { status: 404, .. }) => {
                 return Err(CliError::NodeTooOld { name, flag: "--cancel" });
             }
@@ -132,9 +132,11 @@ impl Leaver {
         }
     }
 
-    fn post(&self, own_route: &str, relayed_route: &str, force: bool) -> Result<(), CliError> {
+    fn post(&self, own_route: &str, relayed_route: &str, query: &[&str]) -> Result<(), CliError> {
         let post = |mut path: String, separator| {
-            path.extend([separator, FORCE_REMOVAL_QUERY].into_iter().filter(|_| force));
+            if !query.is_empty() {
+                path.extend([separator, query.join("&").as_str()]);
+            }
             http::post(&self.admin, &path, http::REQUEST_TIMEOUT)
         };
         match &self.relay {

@@ -37,6 +37,8 @@ pub(super) struct DepartureState {
     was_joining: bool,
     /// The process is to exit even if no other member can take its slots.
     pub(super) must_exit: bool,
+    /// The machine ends soon, so migrations must not yield to clients.
+    pub(super) is_urgent: bool,
     /// The drain may time out, so the pops must be finished without waiting for it.
     is_drain_slow: bool,
     /// Since when the node has held no slots.
@@ -83,6 +85,12 @@ impl Node {
                 self.depart_as_last_member(now);
             }
         }
+    }
+
+    /// Keeps the migrations of this node's leave from yielding to clients.
+    #[doc(hidden)]
+    pub fn make_leave_urgent(&mut self) {
+        self.leave.is_urgent = self.state.is_leaving;
     }
 
     /// Cancels a leave: the node returns to the ring, and its slots migrate back. Does nothing if

@@ -59,6 +59,14 @@ impl LeaveRelay {
 }
 
 impl Reactor {
+    pub(super) fn leave_urgently(&mut self, now: Moment) {
+        // A stop for a restart must not become a leave.
+        if !self.node.leaving() {
+            self.leave(now);
+        }
+        self.node.make_leave_urgent();
+    }
+
     pub(super) fn send_leave_message(&mut self, now: Moment, to: NodeId, message: LeaveMessage) {
         if matches!(&message, LeaveMessage::Request(it) if it.action == LeaveAction::Watch) {
             self.leave_relay.needed_until = now + RELAY_LINGER;
@@ -101,6 +109,10 @@ impl Reactor {
             (LeaveResult::Done, LeaveAction::Start) if !self.node.leaving() => {
                 audit("leave");
                 self.leave(now);
+            }
+            (LeaveResult::Done, LeaveAction::StartUrgent) => {
+                audit("leave");
+                self.leave_urgently(now);
             }
             (LeaveResult::Done, LeaveAction::Cancel) if self.node.leaving() => {
                 audit("leave-cancel");

@@ -129,7 +129,8 @@ fn leave_messages_round_trip_in_the_smallest_datagram() {
         assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
         decode(&datagram).unwrap().body
     };
-    for action in [Action::Query, Action::Watch, Action::Start, Action::Cancel] {
+    for action in [Action::Query, Action::Watch, Action::Start, Action::Cancel, Action::StartUrgent]
+    {
         let sent = LeaveMessage::Request(request(action));
         assert_eq!(round_trip(sent.clone()), Body::Leave(sent));
     }

@@ -114,15 +114,18 @@ fn a_step_limit_of_zero_turns_the_pace_off() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn a_leave_yields_unless_the_node_is_told_to_stop() {
-    for stops in [false, true] {
+fn a_leave_yields_unless_it_is_urgent_or_the_node_is_told_to_stop() {
+    for (stops, is_urgent) in [(false, false), (true, false), (false, true)] {
         let mut testbed = Testbed::new(4);
         testbed.make_busy(0);
         testbed.world.leave(3);
+        if is_urgent {
+            testbed.world.instance(3).node.make_leave_urgent();
+        }
         if stops {
             testbed.world.terminate(3);
         }
-        testbed.assert_yields(!stops);
+        testbed.assert_yields(!stops && !is_urgent);
     }
 }
 
