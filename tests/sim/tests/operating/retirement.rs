@@ -240,6 +240,41 @@ fn no_member_retires_until_all_live_ones_are_upgraded() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn an_upgrade_by_replacing_machines_retires_all_old_ones() {
+    for_seeds("an_upgrade_by_replacing_machines_retires_all_old_ones", SEEDS, |seed| {
+        let kind = [Kind::Store, Kind::Cache][seed as usize % 2];
+        let world = &mut cluster(seed, kind, Persistence::Members, 2);
+        world.hosts[2].compatible_with = Some("0.6.0".parse().unwrap());
+        (2..6).for_each(|host| join(world, host));
+        world.settle(LONG);
+        for host in 0..3 {
+            world.kill(host);
+            world.run(LONG / 2);
+        }
+        (0..3).for_each(|member| await_retirement(world, &[3, 4, 5], member));
+        world.settle(LONG);
+        call_until(world, 3, "CONFIG SET hide-retired-after 5", is_ok);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_name_that_has_left_replaces_a_member_when_it_joins_again() {
+    for_seeds("a_name_that_has_left_replaces_a_member_when_it_joins_again", SEEDS, |seed| {
+        let world = &mut cluster(seed, Kind::Store, Persistence::Nothing, 5);
+        world.leave(4);
+        world.run_until("it has left", LONG, |world| !world.running().contains(&4));
+        world.kill(0);
+        await_retirement(world, &[1, 2, 3], 0);
+        join(world, 4);
+        world.run_until("the member is replaced", LONG, |world| {
+            retirement(world, 1, 0).is_some_and(|it| it.is_replaced)
+        });
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_member_that_has_run_since_its_retirement_is_retired_anew() {
     for_seeds("a_member_that_has_run_since_its_retirement_is_retired_anew", SEEDS, |seed| {
         let world = &mut cluster(seed, Kind::Store, Persistence::Members, 3);

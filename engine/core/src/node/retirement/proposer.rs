@@ -26,6 +26,11 @@ pub(in crate::node) struct RetirementProposer {
     unneeded: BTreeSet<NodeId>,
     /// Since when those have been the same members.
     unneeded_since: Moment,
+    /// The absent members that have been unneeded for long enough, even if a later failure has
+    /// ended that evidence. Beside an older release they pile up, and must not outvote the others.
+    once_unneeded: BTreeSet<NodeId>,
+    /// No live member runs a release that knows no retirement.
+    may_retire: bool,
     /// The changes that are due, and since when.
     due: Vec<RecordChange>,
     due_since: Moment,
@@ -36,18 +41,26 @@ impl RetirementProposer {
     /// Call this with each refresh of the view.
     pub(in crate::node) fn observe(&mut self, state: &NodeState, now: Moment) {
         self.replacements.observe(state, now);
-        let may_retire = state.may_omit_retired_members();
-        let overdue = state.expected_members().filter(|it| may_retire && is_overdue(state, it));
-        let unneeded = overdue.filter(|it| is_unneeded(state, it, now)).map(|it| it.id).collect();
+        self.may_retire = state.may_omit_retired_members();
+        self.once_unneeded.retain(|id| state.gossip.member(*id).is_some_and(is_absent));
+        let overdue = state.expected_members().filter(|it| is_overdue(state, it));
+        let unneeded = overdue.filter(|it| is_unneeded(state, it, &self.once_unneeded, now));
+        let unneeded = unneeded.map(|it| it.id).collect();
         if self.unneeded != unneeded {
             (self.unneeded, self.unneeded_since) = (unneeded, now);
+        } else if self.is_confirmed(now) {
+            self.once_unneeded.extend(unneeded);
         }
+    }
+
+    fn is_confirmed(&self, now: Moment) -> bool {
+        now.since(self.unneeded_since) >= CONFIRMATION_TIME
     }
 
     /// Whether a member is about to be retired. The elections of all slots have already replaced
     /// it, so it has no vote on that: it might be needed for a majority.
     pub(in crate::node) fn is_retiring(&self, member: &Member, now: Moment) -> bool {
-        self.unneeded.contains(&member.id) && now.since(self.unneeded_since) >= CONFIRMATION_TIME
+        self.may_retire && self.unneeded.contains(&member.id) && self.is_confirmed(now)
     }
 
     /// The changes for this node to propose now.
@@ -80,7 +93,7 @@ impl RetirementProposer {
         now: Moment,
     ) -> Vec<RecordChange> {
         let mut replacements = self.replacements.assign(state);
-        replacements.retain(|_, _| state.may_omit_retired_members());
+        replacements.retain(|_, _| self.may_retire);
         let change = |member: &Member| {
             let current = state.retirements.records.get(&member.name).cloned().unwrap_or_default();
             // A node that has missed the news of a death still lists that member as live.
@@ -113,7 +126,12 @@ fn is_overdue(state: &NodeState, member: &Member) -> bool {
 
 /// Whether a consensus has taken all work from an absent member: that of the cache's active nodes,
 /// or that of each slot's voters.
-fn is_unneeded(state: &NodeState, member: &Member, now: Moment) -> bool {
+fn is_unneeded(
+    state: &NodeState,
+    member: &Member,
+    once_unneeded: &BTreeSet<NodeId>,
+    now: Moment,
+) -> bool {
     if let Some(cache) = &state.cache {
         return cache.has_excluded_with_majority(member.id, now);
     }
@@ -125,7 +143,8 @@ fn is_unneeded(state: &NodeState, member: &Member, now: Moment) -> bool {
     // Members without slots may be a majority, which could change the settings by itself.
     let seen = state
         .members()
-        .filter(|it| state.counts_toward_majority(it) && state.member_instances.was_live(it.id));
+        .filter(|it| state.counts_toward_majority(it) && state.member_instances.was_live(it.id))
+        .filter(|it| !once_unneeded.contains(&it.id));
     if !is_quorum(seen.map(|it| it.state.is_live()), Tie::WonByLowestName) {
         return false;
     }

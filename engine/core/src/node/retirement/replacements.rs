@@ -23,7 +23,9 @@ struct Sighting {
 
 impl Replacements {
     pub(super) fn observe(&mut self, state: &NodeState, now: Moment) {
-        for member in state.members() {
+        // The name of a member that has left can join anew.
+        let members = || state.members().filter(|it| it.state.is_live() || is_absent(it));
+        for member in members() {
             let is_serving = member.state == State::Alive;
             let answered_at = state.heartbeats.last_answered_send_time(member.id);
             let served_at = answered_at.filter(|_| is_serving).unwrap_or_default();
@@ -34,8 +36,8 @@ impl Replacements {
                 self.0.insert(member.name.clone(), Sighting { joined_at, served_at });
             }
         }
-        if self.0.len() > state.members().count() {
-            let names: BTreeSet<&String> = state.members().map(|member| &member.name).collect();
+        if self.0.len() > members().count() {
+            let names: BTreeSet<&String> = members().map(|member| &member.name).collect();
             self.0.retain(|name, _| names.contains(name));
         }
     }
