@@ -115,7 +115,7 @@ impl BackupError {
         }
     }
 
-    /// Whether every address of the cluster now leads to another one.
+    /// Whether every address of the cluster that still answers leads to another one.
     pub(super) fn is_cluster_replaced(&self) -> bool {
         match self {
             Self::Server(ImportError::Unreachable(_, error)) => Replaced::is_cause_of(error),

@@ -29,6 +29,8 @@ pub(crate) struct RetryingConnection {
     socket: Option<RespSocket>,
     /// The addresses at which the last connection has led to another cluster.
     foreign_addresses: BTreeMap<String, Mismatch>,
+    /// Whether a node of the expected cluster has replied in the latest round of attempts.
+    has_recent_reply: bool,
     /// The database that `socket` has selected.
     selected_database: u64,
     /// How many sockets it has opened. The server keeps some state only for one, such as tracking.
@@ -69,6 +71,7 @@ impl RetryingConnection {
             alternatives,
             socket: None,
             foreign_addresses: BTreeMap::new(),
+            has_recent_reply: false,
             selected_database: 0,
             socket_count: 0,
             has_server_ever_replied: false,
@@ -139,6 +142,7 @@ impl RetryingConnection {
         let (mut deadline, mut has_printed) = (Deadline::after(self.timeout), false);
         loop {
             let before = pending.len();
+            self.has_recent_reply = false;
             let Err(failure) = self.try_each_address(requests, &mut pending, &mut each) else {
                 return Ok(());
             };
@@ -148,8 +152,8 @@ impl RetryingConnection {
             }
             if deadline.remaining().is_none() || interrupt::is_requested() {
                 // A recreated cluster may have only some of the addresses.
-                let foreign = self.foreign_addresses.first_key_value();
-                return Err(match foreign.filter(|_| !interrupt::is_requested()) {
+                let is_gone = !self.has_recent_reply && !interrupt::is_requested();
+                return Err(match self.foreign_addresses.first_key_value().filter(|_| is_gone) {
                     Some((address, mismatch)) => replaced_error(address, mismatch),
                     None => ImportError::GaveUp(self.address.to_string(), reason, seconds),
                 });
@@ -226,7 +230,7 @@ impl RetryingConnection {
         let mut outcome = Ok(());
         for _ in 0..pending.len() {
             let reply = &*socket.receive_result(&requests[pending[0]])?;
-            self.has_server_ever_replied = true;
+            (self.has_server_ever_replied, self.has_recent_reply) = (true, true);
             if self.reconnects_if_read_only
                 && ServerError::of_reply(reply) == Some(ServerError::ReadOnly)
             {
@@ -256,11 +260,8 @@ impl RetryingConnection {
         }
         if let Some(reply) = socket.set_up(&Handshake::auth(&self.address.credentials))? {
             let why = describe_auth_error(&reply);
-            // The password has worked at another address, so this one may be another cluster's.
-            let may_be_foreign =
-                !self.alternatives.is_empty() && self.address.first_identity.get().is_some();
             // The server's message may repeat the password.
-            return Err(if may_be_foreign || is_transient(&reply) {
+            return Err(if self.may_be_foreign() || is_transient(&reply) {
                 AttemptError::Transient(format!("it {why}"))
             } else {
                 AttemptError::Permanent(self.address.unusable_error(why))
@@ -273,6 +274,12 @@ impl RetryingConnection {
             }
             Err(mismatch) => Err(self.on_foreign_address(mismatch, was_foreign)),
         }
+    }
+
+    /// Whether a server that refuses this client may belong to another cluster: some server has
+    /// accepted the client, and other addresses are left.
+    fn may_be_foreign(&self) -> bool {
+        !self.alternatives.is_empty() && self.address.first_identity.get().is_some()
     }
 
     /// Compares the server with the first one. Only Piccolo has an id to compare.
@@ -290,7 +297,7 @@ impl RetryingConnection {
         self.has_server_ever_replied = true;
         let identity = identity.map_err(|why| {
             let why = String::from_utf8_lossy(&why).into_owned();
-            if ServerError::of(&why) == ServerError::Denied {
+            if ServerError::of(&why) == ServerError::Denied && !self.may_be_foreign() {
                 AttemptError::Permanent(ImportError::Refused(self.address.to_string(), why))
             } else {
                 AttemptError::Transient(why)
