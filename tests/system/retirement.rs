@@ -54,6 +54,7 @@ fn assert_returns(flags: &[&str], disk: Disk) {
     cluster.add(&[&flags[..], &[&directory("d")]].concat());
     wait_for_log(&cluster, "c is retired");
     cluster.settle();
+    assert_leave(cluster.nodes[0].admin.0, &["c"], 1, "c is retired, and has no slots");
     write_keys(&cluster.nodes[0], "new");
 
     if disk == Disk::Lost {

@@ -48,7 +48,7 @@ pub struct LeaveModeFlags {
     /// Names of the members that should leave together; or their admin addresses, without --admin
     #[arg(value_name = "NAME|ADDR", value_parser = target::parse)]
     nodes: Vec<String>,
-    /// Start even if the other nodes lack room; the leave then waits until they have it
+    /// Start even if the other nodes lack room; slots that do not fit stay until there is room
     #[arg(long)]
     force: bool,
     /// Migrate without yielding to clients, because the machine ends soon

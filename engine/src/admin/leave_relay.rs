@@ -40,6 +40,8 @@ const STOPPED_MESSAGE: &str = "is stopped, and cannot hand over its slots: start
     command; if it is gone, the others replace its replicas after --down-grace, or at once after \
     `piccolo remove`";
 
+const RETIRED_MESSAGE: &str = "is retired, and has no slots to hand over: its machine may end";
+
 const SILENT_MESSAGE: &str = "does not answer this node: see `piccolo members`, and repeat the \
     command, if need be at another node";
 
@@ -132,8 +134,9 @@ impl NamedLeave<'_> {
             }
             (MemberState::Left, _) => refuse("has left already: start it again to have it join"),
             (MemberState::Stopped, LeaveAction::Cancel) => refuse("is stopped: start it again"),
-            (MemberState::Stopped, _) => refuse(STOPPED_MESSAGE),
             (MemberState::Dead, LeaveAction::Cancel) => refuse("is dead: start it again"),
+            _ if self.is_retired(member) => refuse(RETIRED_MESSAGE),
+            (MemberState::Stopped, _) => refuse(STOPPED_MESSAGE),
             (MemberState::Dead, _) => refuse(DEAD_MESSAGE),
             _ => {
                 let older = self.view.diagnostics().members_before_0_7;
@@ -147,6 +150,10 @@ impl NamedLeave<'_> {
                 problem(StatusCode::CONFLICT, &detail)
             }
         })
+    }
+
+    fn is_retired(&self, member: &MemberStatus) -> bool {
+        self.view.diagnostics().member_details.get(&member.name).is_some_and(|it| it.retired)
     }
 
     async fn pass_on(&self, status: &Status, member: &MemberStatus) -> Reply {

@@ -57,7 +57,12 @@ impl Leaver {
 
     /// Asks the node to leave. `query` has the parameters of the request.
     pub(super) fn start(&self, query: &[&str]) -> Result<(), CliError> {
-        self.post("/v1/node/leave", START_PATH, query)
+        let post = |query| self.post("/v1/node/leave", START_PATH, query);
+        match post(query) {
+            // A node of 0.6.0 sees `force` only if no parameter follows it.
+            Err(CliError::Refused { status: 409, .. }) if query.len() > 1 => post(&query[..1]),
+            reply => reply,
+        }
     }
 
     /// Asks the node to stay, and waits until it does.
