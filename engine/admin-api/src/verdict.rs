@@ -292,9 +292,7 @@ impl<'a> Situation<'a> {
             // Replicas are not recreated elsewhere during a restart.
             _ => {
                 let subject = names_phrase(&abridged(&absent_members), "is", "are");
-                format!(
-                    "more are created once {subject} back, or after --down-grace (default 30 s)"
-                )
+                format!("more are created once {subject} back, or after --down-grace")
             }
         }
     }

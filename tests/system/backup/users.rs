@@ -55,7 +55,7 @@ fn a_user_for_keys_only_backs_up_with_a_warning_and_stores_no_setting() {
     let names = "atomicity key-groups leader-placement loglevel maxmemory maxmemory-policy \
                  notify-keyspace-events pipeline-order replicas single-slot-databases slowlog-* \
                  tracking-table-max-keys client-output-buffer-limit maxclients script-memory-max \
-                 timeout local-reads bf-*";
+                 timeout local-reads bf-* hide-retired-after";
     let settings = call(&mut client, &format!("CONFIG GET {names}"));
     call(&mut client, "AUTH b p");
     assert_eq!(call(&mut client, "PICCOLO.BACKUP GET SETTINGS"), settings);

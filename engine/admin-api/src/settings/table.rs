@@ -64,7 +64,7 @@ macro_rules! settings_table {
     /// Stable name, which determines the ring position [default: --host, or the peer address]
     "name": flag(CLUSTER, "NAME"), given name: String;
     /// Refuse nodes and gateways that have another cluster name [default: none, which matches any]
-    "cluster-name": flag(CLUSTER, "NAME").omitted_if_unset(),
+    "cluster-name": flag(ACCESS, "NAME").omitted_if_unset(),
         given cluster_name: String = values::cluster_name;
 
     /// Listen here for Redis clients, TCP [default: 127.0.0.1:7379]
