@@ -26,8 +26,8 @@ pub(in crate::node) struct RetirementProposer {
     unneeded: BTreeSet<NodeId>,
     /// Since when those have been the same members.
     unneeded_since: Moment,
-    /// The absent members that have been unneeded for long enough, even if a later failure has
-    /// ended that evidence. Beside an older release they pile up, and must not outvote the others.
+    /// The absent members that only an older release has kept from retiring. They pile up, and must
+    /// not outvote the live members once the last old node has died.
     once_unneeded: BTreeSet<NodeId>,
     /// No live member runs a release that knows no retirement.
     may_retire: bool,
@@ -48,7 +48,7 @@ impl RetirementProposer {
         let unneeded = unneeded.map(|it| it.id).collect();
         if self.unneeded != unneeded {
             (self.unneeded, self.unneeded_since) = (unneeded, now);
-        } else if self.is_confirmed(now) {
+        } else if !self.may_retire && self.is_confirmed(now) {
             self.once_unneeded.extend(unneeded);
         }
     }
@@ -140,15 +140,16 @@ fn is_unneeded(
     if replicas == 1 && !state.members.majority || state.shard_totals.unrouted > 0 {
         return false;
     }
-    // Members without slots may be a majority, which could change the settings by itself.
+    let is_current = |id| id == state.me() || state.has_recent_reply(id);
+    // Members without slots may be a majority, which could change the settings by itself. Gossip
+    // declares them dead one by one, so only those that answer count for this side.
     let seen = state
         .members()
         .filter(|it| state.counts_toward_majority(it) && state.member_instances.was_live(it.id))
         .filter(|it| !once_unneeded.contains(&it.id));
-    if !is_quorum(seen.map(|it| it.state.is_live()), Tie::WonByLowestName) {
+    if !is_quorum(seen.map(|it| it.state.is_live() && is_current(it.id)), Tie::WonByLowestName) {
         return false;
     }
-    let is_current = |id| id == state.me() || state.has_recent_reply(id);
     let reports = || state.node_reports().filter(|(id, _)| is_current(*id)).map(|(_, it)| it);
     let is_done = |it: &NodeReport| it.left == 0 && it.missing_replicas == 0;
     // With fewer nodes than replicas, no slot ever has all of them.
