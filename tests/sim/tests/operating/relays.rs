@@ -160,7 +160,8 @@ fn a_paused_relay_drops_the_writes_that_have_failed() {
         world.run(4 * SECOND);
         world.pause(2, 2 * SECOND);
         let writer = send(&mut world, 0, &format!("INCR late{key}"));
-        world.run(4 * SECOND);
+        world.run_until("the write ends", 6 * SECOND, |it| !it.clients[writer].replies.is_empty());
+        world.run(2 * SECOND);
         assert!(matches!(world.clients[writer].replies[0], Value::Error(_)));
         assert_eq!(request(&mut world, 1, &[format!("EXISTS late{key}")]), [Value::Integer(0)]);
     });

@@ -133,6 +133,8 @@ fn only_one_side_of_a_partition_retires_the_other() {
     for_seeds("only_one_side_of_a_partition_retires_the_other", 0..3, |seed| {
         let kind = [Kind::Store, Kind::SingleReplicas, Kind::Cache][seed as usize % 3];
         let world = &mut cluster(seed, kind, Persistence::Members, 4);
+        // The majority recreates the slots whose only replica is cut off.
+        world.checkers.allow_split_brain = kind == Kind::SingleReplicas;
         partition(world, &[3]);
         await_retirement(world, &[0, 1, 2], 3);
         world.run(LONG);

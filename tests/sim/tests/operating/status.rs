@@ -1,6 +1,7 @@
 //! `status` and `/readyz` report the true state of the cluster.
 
 use piccolo_admin_api::recovery::RecoveryReply;
+use piccolo_core::shard::MigrationBudget;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 use piccolo_sim::reply::Value;
@@ -90,6 +91,8 @@ fn routine_changes_are_named_and_are_neither_down_nor_advised_on() {
         let is_cache = seed % 3 == 2;
         let mut world =
             if is_cache { cache(seed, nodes) } else { cluster(seed, nodes, 3, seed % 3 == 1) };
+        // A cache loses the keys of a crashed node.
+        world.history.mark_slots_lost(|_| is_cache);
         world.add_busy_clients(2, &[0], 10);
         let (host, seeds) = (nodes - 1, StartMode::Join(vec![0, 1]));
         let await_replicas = |world: &mut World| {
@@ -118,12 +121,23 @@ fn routine_changes_are_named_and_are_neither_down_nor_advised_on() {
         assert!((0..nodes).all(|host| !world.has_logged(host, "leaving")), "{:?}", world.log_lines);
         if nodes > 3 {
             expect_at_most(&mut world, Grade::Ok);
+            // Otherwise few slots migrate before any report shows their progress.
+            let budget = MigrationBudget { steps_per_second: 100, ..MigrationBudget::default() };
+            for host in (0..nodes).filter(|_| Slot::COUNT < 1000) {
+                for thread in &mut world.instance(host).shards {
+                    thread.shard.set_migration_budget(budget);
+                }
+            }
             world.leave(host);
             await_finding(&mut world, &format!("node-{host} is leaving: "));
             world.drain(&[host]);
             settle(&mut world);
+            world.hosts[host].name = "new".into();
+            if world.hosts[host].drive.is_some() {
+                world.give_drive(host, Persistence::Keys, SyncPolicy::Always);
+            }
             world.start(host, &seeds);
-            await_finding(&mut world, &format!("node-{host} is joining: "));
+            await_finding(&mut world, "new is joining: ");
             settle(&mut world);
         }
     });
