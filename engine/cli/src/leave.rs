@@ -127,7 +127,7 @@ impl LeaveModeFlags {
         }
         // A part of a group that fits may not fit, such as half of a zone.
         let force = (self.force || names.len() > 1).then_some(FORCE_REMOVAL_QUERY);
-        let query = Vec::from_iter(force.into_iter().chain(self.urgent.then_some(URGENT_QUERY)));
+        let query: Vec<_> = force.into_iter().chain(self.urgent.then_some(URGENT_QUERY)).collect();
         group::leave(leavers, &query, flags, out)?;
         let text = names_phrase(&names, "has left", "have left");
         let left = if self.nodes.is_empty() { json!(names[0]) } else { json!(all_names) };

@@ -272,7 +272,7 @@ impl RetryingConnection {
             Err(mismatch @ Mismatch::NoCluster) => {
                 Err(AttemptError::Transient(format!("it {mismatch}")))
             }
-            Err(mismatch) => Err(self.on_foreign_address(mismatch, was_foreign)),
+            Err(mismatch) => Err(self.on_foreign_address(&mismatch, was_foreign)),
         }
     }
 
@@ -314,11 +314,11 @@ impl RetryingConnection {
     }
 
     /// The error is permanent once no other address is left.
-    fn on_foreign_address(&mut self, mismatch: Mismatch, was_foreign: bool) -> AttemptError {
+    fn on_foreign_address(&mut self, mismatch: &Mismatch, was_foreign: bool) -> AttemptError {
         self.foreign_addresses.insert(self.address.host_and_port.clone(), mismatch.clone());
         let is_foreign = |it: &Address| self.foreign_addresses.contains_key(&it.host_and_port);
         if self.alternatives.iter().all(is_foreign) {
-            return AttemptError::Permanent(replaced_error(&self.address.to_string(), &mismatch));
+            return AttemptError::Permanent(replaced_error(&self.address.to_string(), mismatch));
         }
         if !was_foreign {
             print_line(&format!("warning: not using {}, which {mismatch}", self.address));
