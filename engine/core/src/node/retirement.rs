@@ -157,3 +157,46 @@ fn is_older(member: &Member) -> bool {
 fn is_absent(member: &Member) -> bool {
     member.state == State::Dead || member.has_stopped()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use piccolo_schema::time::Moment;
+
+    use super::*;
+
+    fn dead_member(generation: u64) -> Member {
+        let address = SocketAddr::from(([10, 0, 0, 1], 7380));
+        Member {
+            name: "a".into(),
+            id: NodeId(1),
+            generation,
+            incarnation: 1,
+            state: State::Dead,
+            said: State::Alive,
+            peer: address,
+            client: address,
+            cluster_client: address,
+            admin: address,
+            zone: String::new(),
+            weight: 1,
+            shards: 1,
+            copies: 3,
+            returns: false,
+            protocol: (1, 1),
+            features: 0,
+            accusers: Vec::new(),
+            since: Moment(0),
+        }
+    }
+
+    #[test]
+    fn a_retirement_does_not_cover_a_later_run_of_its_member() {
+        let record = MemberRecord { stage: Stage::Retired, generation: 5, ..Default::default() };
+        let retirements =
+            Retirements { records: [("a".into(), record)].into(), ..Retirements::default() };
+        let stages = [5, 6].map(|generation| retirements.stage_of(&dead_member(generation)));
+        assert_eq!(stages, [Stage::Retired, Stage::Pending]);
+    }
+}

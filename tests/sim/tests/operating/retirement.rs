@@ -145,6 +145,18 @@ fn only_one_side_of_a_partition_retires_the_other() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_majority_without_some_slots_retires_nobody() {
+    for_seeds("a_majority_without_some_slots_retires_nobody", SEEDS, |seed| {
+        let world = &mut cluster(seed, Kind::Store, Persistence::Keys, 5);
+        // These two keep serving the slots of which both have a replica.
+        partition(world, &[3, 4]);
+        world.run(LONG);
+        assert_eq!([3, 4].map(|member| retirement(world, 0, member)), [None; 2]);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn halves_that_both_serve_retire_nobody() {
     for_seeds("halves_that_both_serve_retire_nobody", SEEDS, |seed| {
         let kind = [Kind::Cache, Kind::Store][seed as usize % 2];
