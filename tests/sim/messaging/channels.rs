@@ -83,11 +83,27 @@ impl World {
         let name = self.pick(&[&CHANNELS[..], &PATTERNS].concat());
         let prefix = command_prefix(name);
         if !names.contains(&name) {
-            let request = Request::Channel(ChannelRequest::Subscribe(name));
-            self.send(index, &format!("{prefix}SUBSCRIBE {name}"), request);
+            self.subscribe(index, name);
         } else if name != names[0] {
             self.messaging.messages.on_unsubscribing(id, name, self.time.now);
             self.send(index, &format!("{prefix}UNSUBSCRIBE {name}"), Request::Other);
+        }
+    }
+
+    fn subscribe(&mut self, index: usize, name: &'static str) {
+        let request = Request::Channel(ChannelRequest::Subscribe(name));
+        self.send(index, &format!("{}SUBSCRIBE {name}", command_prefix(name)), request);
+    }
+
+    /// Reconnects at once with the names of the `closed` connection, as client libraries do. A
+    /// second notice of the same loss can then find the subscriber.
+    pub(super) fn resubscribe(&mut self, index: usize, closed: u64) {
+        self.connect_messaging_client(index);
+        if self.messaging.all[index].connection.is_some() {
+            for name in self.messaging.messages.names(closed) {
+                self.subscribe(index, name);
+            }
+            self.flush_commands(index);
         }
     }
 

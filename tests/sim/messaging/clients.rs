@@ -328,13 +328,16 @@ impl World {
         self.log_connection(index, "is closed");
         let Clients { all, elements, findings, .. } = &mut self.messaging;
         let Some(connection) = all[index].connection.take() else { return };
-        if all[index].role == Role::Subscriber && !connection.is_closing {
-            findings.count("subscribers closed by their node", 1);
-        }
         for request in connection.requests {
             if let Request::Wait(wait) = request {
                 findings.count("waiters disconnected", 1);
                 elements.on_unanswered(&wait);
+            }
+        }
+        if all[index].role == Role::Subscriber && !connection.is_closing {
+            findings.count("subscribers closed by their node", 1);
+            if !self.messaging.is_paused {
+                self.resubscribe(index, connection.id);
             }
         }
     }
