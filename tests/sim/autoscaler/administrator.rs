@@ -52,6 +52,9 @@ struct Request {
 pub(super) struct Administrator {
     pub(super) changes_users: bool,
     pub(super) changes_setting: bool,
+    /// The isolated nodes cannot tell themselves from a majority of which one node has restarted.
+    /// They accept changes, as "Limits" in `docs/internals/retirement.md` explains.
+    pub(super) spares_isolated_hosts: bool,
     users: Vec<UserState>,
     sent_value_count: usize,
     acknowledged_value: Option<usize>,
@@ -59,7 +62,8 @@ pub(super) struct Administrator {
     unknown_values: BTreeSet<usize>,
     requests: Vec<Request>,
     idle_clients: Vec<usize>,
-    /// The hosts that were isolated before the first user existed, and may not know of any.
+    /// The hosts that were isolated before the first user existed, or together with such a host.
+    /// They may not know of any user.
     unaware_hosts: BTreeSet<usize>,
     /// The error reply to the latest change, if it has failed.
     error: Option<String>,
@@ -73,12 +77,13 @@ impl Administrator {
         if running.is_empty() {
             return;
         }
-        if self.users.is_empty() {
+        if self.users.is_empty() || isolated.iter().any(|it| self.unaware_hosts.contains(it)) {
             self.unaware_hosts.extend(isolated);
         }
         let host = world.pick(&running);
         let is_isolated = isolated.contains(&host);
-        if world.time.chance(CHANGE_CHANCE) && !self.is_changing(is_isolated) {
+        let is_spared = is_isolated && self.spares_isolated_hosts;
+        if world.time.chance(CHANGE_CHANCE) && !self.is_changing(is_isolated) && !is_spared {
             let is_of_users = world.time.chance(0.6);
             if if is_of_users { self.changes_users } else { self.changes_setting } {
                 self.change(world, host, is_of_users, is_isolated);
@@ -181,9 +186,12 @@ impl Administrator {
         world.clients[client].host = host;
         let commands = commands.lines().map(|it| (it.into(), Expected::Recorded));
         world.send_pipeline_now(client, commands.collect());
-        let has_users = world.instance(host).shared[0].users().table_to_store().is_some();
-        let may_lack_users = !has_users && self.unaware_hosts.contains(&host);
         let sent = world.time.now;
+        let instance = world.instance(host);
+        let users = instance.shared[0].users();
+        // A node without a lease answers AUTH from the users that it knows, and holds the GET.
+        let may_lack_users = users.confirmed_until() <= instance.clock(sent).moment
+            || users.table_to_store().is_none() && self.unaware_hosts.contains(&host);
         self.requests.push(Request { operation, client, sent, is_isolated, may_lack_users });
     }
 
