@@ -6,7 +6,7 @@ include the time in the clients' queues. A fourth node joins, and then the third
 duration of each change, the p99 of its worst second, and its longest request. With `--percent 0`
 the cluster is idle.
 
-  python3 -m tests.bench.busy_moves [--percent 70]
+  python3 -m tests.bench.busy_moves [--percent 50]
 """
 
 import argparse
@@ -90,7 +90,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--keys", type=int, default=1_000_000)
-    parser.add_argument("--percent", type=int, default=70, help="of the highest rate")
+    parser.add_argument("--percent", type=int, default=50, help="of the highest rate")
     parser.add_argument("--seconds", type=int, default=5, help="of each run without a change")
     args = parser.parse_args()
     phases: list[Phase] = []

@@ -245,7 +245,7 @@ SECTIONS = {
         [Table("change", REBALANCING)],
     ),
     "busy-rebalancing": Section(
-        [Run("busy-moves", "--keys 1000000 --percent 70", "--keys 20000 --percent 5 --seconds 1")],
+        [Run("busy-moves", "--keys 1000000 --percent 50", "--keys 20000 --percent 5 --seconds 1")],
         [Table("change", BUSY_REBALANCING)],
     ),
 }
