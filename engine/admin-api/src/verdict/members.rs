@@ -2,6 +2,7 @@
 //!
 //! A change that ends by itself is reported with its progress. Only a state that lasts gets advice.
 
+use piccolo_schema::ids::Slot;
 use piccolo_text::plural::{abridged, count_phrase, names_phrase};
 
 use super::{Finding, Grade, Situation, format_piccolo_remove_commands};
@@ -95,6 +96,11 @@ impl Situation<'_> {
                 && !is_loading(&it.status.name)
         });
         let leaving = self.names(|it| it.status.state == Leaving && !it.details.stopping);
+        // A slot that has just got a new leader is in no report, so its replicas are not counted.
+        let may_lack_replicas = lacks_replicas
+            || has_followers
+                && !self.changes.is_only_rebalancing
+                && self.cluster.slots_led() < u32::from(Slot::COUNT);
         let or_stopping = if self.knows_details { "" } else { " or stopping" };
         let progress = self.describe_progress();
         let findings = [
@@ -104,8 +110,9 @@ impl Situation<'_> {
                 let text = format!("{it}, and expected to restart within --down-grace");
                 grade_if(lacks_replicas).finding(text)
             }),
-            phrase(&restarted, "has restarted, and is", "have restarted, and are")
-                .map(|it| grade_if(lacks_replicas).finding(format!("{it} catching up{progress}"))),
+            phrase(&restarted, "has restarted, and is", "have restarted, and are").map(|it| {
+                grade_if(may_lack_replicas).finding(format!("{it} catching up{progress}"))
+            }),
             phrase(&joining, "is joining", "are joining")
                 .map(|it| Grade::Ok.finding(format!("{it}{progress}"))),
             phrase(&leaving, "is leaving", "are leaving")

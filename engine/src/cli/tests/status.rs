@@ -467,6 +467,20 @@ fn a_member_that_has_not_reported_yet_is_no_reason_to_add_a_node() {
 }
 
 #[test]
+fn a_restart_is_degraded_until_the_reports_count_every_slot() {
+    let details = MemberDetails { restarted: true, ..MemberDetails::default() };
+    for (led, beginning) in [(16384, "OK: "), (16000, "DEGRADED: ben has restarted")] {
+        let text = text_with(MemberState::Alive, details, Some(CURRENT), |status, _| {
+            for node in &mut status.nodes {
+                node.slots_led = 0;
+            }
+            status.nodes[0].slots_led = led;
+        });
+        assert!(text.starts_with(beginning), "{text}");
+    }
+}
+
+#[test]
 fn stale_counts_are_excused_in_a_leave_but_not_after_an_absence() {
     let rebalancing = Changes { is_only_rebalancing: true, ..CURRENT };
     for (changes, short, beginning) in [
