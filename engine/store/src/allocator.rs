@@ -20,8 +20,8 @@ mod spares;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_int, c_long, c_void};
 use std::ptr;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use mimalloc::MiMalloc;
 use piccolo_os::memory;
@@ -69,6 +69,8 @@ unsafe extern "C" {
     fn mi_free(start: *mut c_void);
     fn mi_usable_size(start: *const c_void) -> usize;
     safe fn mi_collect(force: bool);
+    safe fn mi_heap_new() -> *mut c_void;
+    fn mi_heap_collect(heap: *mut c_void, force: bool);
     safe fn mi_option_set(option: c_int, value: c_long);
     #[cfg(test)]
     safe fn mi_option_get(option: c_int) -> c_long;
@@ -102,7 +104,22 @@ pub fn release_free_memory() {
     slabs::return_empty_slabs();
     slab_pool::release(usize::MAX);
     free_spare_blocks(SpareBlocks::make_all_old);
-    mi_collect(true);
+    // A forced collection would also walk the list of free blocks in each page that is still in
+    // use, which takes 30 ms after a shard has dropped 64 MiB of small keys.
+    mi_collect(false);
+    purge_free_pages();
+}
+
+/// Returns mimalloc's free pages to the kernel before their delay ends. A forced collection of any
+/// heap does that for the whole process, so this collects an empty heap.
+fn purge_free_pages() {
+    static EMPTY_HEAP: LazyLock<AtomicPtr<c_void>> = LazyLock::new(|| mi_heap_new().into());
+    let heap = EMPTY_HEAP.load(Relaxed);
+    if heap.is_null() {
+        return mi_collect(true);
+    }
+    // SAFETY: the heap is never deleted, and any thread may use a heap.
+    unsafe { mi_heap_collect(heap, true) };
 }
 
 /// While this is set, large allocations are not kept for reuse: a few of them, freed between two
@@ -530,6 +547,8 @@ pub(crate) mod memcheck {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -642,6 +661,36 @@ mod tests {
             assert!(resident < freed.len() / 2, "{resident} blocks of {bytes} bytes");
             all.iter().for_each(Allocation::check);
         }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn free_pages_of_small_blocks_do_not_stay_resident() {
+        let all: Vec<_> = (0..50_000).map(|_| Allocation::new(1000, 1, false)).collect();
+        let freed: Vec<_> = all.iter().step_by(100).map(|it| it.start.addr()).collect();
+        drop(all);
+        release_free_memory();
+        // Other tests may reuse some.
+        let resident = freed.iter().filter(|address| is_resident(**address)).count();
+        assert!(resident < freed.len() / 2, "{resident} of {} blocks", freed.len());
+    }
+
+    #[test]
+    fn releasing_memory_does_not_visit_the_free_blocks_of_pages_in_use() {
+        let share_of_freeing = || {
+            let mut all: Vec<_> = (0..1_000_000).map(|_| Allocation::new(64, 1, false)).collect();
+            all.sort_by_cached_key(|it| it.start.addr().wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            // mimalloc walks a page's list of newly freed blocks only beside older free blocks.
+            all.truncate(950_000);
+            release_free_memory();
+            let start = Instant::now();
+            all.truncate(500_000);
+            let freed = start.elapsed();
+            release_free_memory();
+            start.elapsed().div_duration_f64(freed) - 1.0
+        };
+        // Other tests can delay an attempt.
+        assert!((0..5).any(|_| share_of_freeing() < 0.2));
     }
 
     fn bytes() -> impl Strategy<Value = usize> {

@@ -587,8 +587,6 @@ impl Clients {
         // Flushed tables are freed lazily: wait for that before returning memory to the OS.
         let entry_bytes = env.context.counters.entry_and_byte_totals.bytes();
         if !slots.has_dropped_tables()
-            // That takes about 30 ms, and a leaving node returns all its memory when it exits.
-            && !env.context.target.leaving
             && self.connections.budget.release.is_due(entry_bytes, env.context.now.moment)
         {
             allocator::release_free_memory();
