@@ -10,15 +10,13 @@ mod target;
 use std::io::Write;
 
 use clap::{Arg, Args, Command};
-use piccolo_admin_api::FORCE_REMOVAL_QUERY;
 use piccolo_admin_api::forecast::LeaveForecast;
-use piccolo_admin_api::leave::URGENT_QUERY;
 use piccolo_text::plural::{join_names, names_phrase};
 use serde_json::json;
 
 use super::error::CliError;
 use super::{Output, QueryFlags, terminal};
-use leaver::Leaver;
+use leaver::{Leaver, StartOptions};
 use target::Target;
 
 const UNCHECKED_WARNING: &str = "a node of 0.3.0 or earlier cannot check that the others have room";
@@ -126,9 +124,8 @@ impl LeaveModeFlags {
             terminal::confirm(&question, &mut std::io::stdin().lock(), out)?;
         }
         // A part of a group that fits may not fit, such as half of a zone.
-        let force = (self.force || names.len() > 1).then_some(FORCE_REMOVAL_QUERY);
-        let query: Vec<_> = force.into_iter().chain(self.urgent.then_some(URGENT_QUERY)).collect();
-        group::leave(leavers, &query, flags, out)?;
+        let options = StartOptions { force: self.force || names.len() > 1, urgent: self.urgent };
+        group::leave(leavers, options, flags, out)?;
         let text = names_phrase(&names, "has left", "have left");
         let left = if self.nodes.is_empty() { json!(names[0]) } else { json!(all_names) };
         let json = json!({ "left": left, "warnings": warnings });

@@ -52,7 +52,7 @@ pub(super) fn start(
         check(&status.name, query, status, diagnostics)
     };
     match checked {
-        Ok(reply) if is_urgent(query) => accept(requests, Request::LeaveUrgently, &reply),
+        Ok(reply) if has(query, URGENT_QUERY) => accept(requests, Request::LeaveUrgently, &reply),
         Ok(reply) if status.leaving => json(StatusCode::ACCEPTED, &reply),
         Ok(reply) => accept(requests, AdminRequest::Leave, &reply),
         Err(reason) => problem(StatusCode::CONFLICT, &reason),
@@ -70,7 +70,7 @@ pub(super) fn check(
         return Err(reason);
     }
     let mut reply = json!({ "leaving": name });
-    if !is_forced(query) {
+    if !has(query, FORCE_REMOVAL_QUERY) {
         let forecast = Forecast::of(status, diagnostics).after_leave(&[name.to_owned()]);
         if let Some(reason) = forecast.refused_because {
             return Err(format!("{reason}; --force (HTTP: ?force=true) starts the leave anyway"));
@@ -80,12 +80,9 @@ pub(super) fn check(
     Ok(reply)
 }
 
-pub(super) fn is_forced(query: Option<&str>) -> bool {
-    query.is_some_and(|query| query.split('&').any(|pair| pair == FORCE_REMOVAL_QUERY))
-}
-
-pub(super) fn is_urgent(query: Option<&str>) -> bool {
-    query.is_some_and(|query| query.split('&').any(|pair| pair == URGENT_QUERY))
+/// Whether the query has `parameter`, such as `force=true`.
+pub(super) fn has(query: Option<&str>, parameter: &str) -> bool {
+    query.is_some_and(|query| query.split('&').any(|pair| pair == parameter))
 }
 
 /// Asks the reactor to cancel this node's leave, if there is one, and replies 202. Replies 409 if

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use hyper::{Request, StatusCode};
 use piccolo_admin_api::Token;
-use piccolo_admin_api::leave::{CANCEL_PATH, DEPARTURE_PATH, MemberDeparture, START_PATH};
+use piccolo_admin_api::leave::{
+    CANCEL_PATH, DEPARTURE_PATH, MemberDeparture, START_PATH, URGENT_QUERY,
+};
 use piccolo_admin_api::status::{LeaveProgress, MemberState, MemberStatus, Status};
 use piccolo_gossip::{LeaveAction, LeaveAnswer, LeaveMessage, LeaveRequest, LeaveResult};
 use piccolo_http::{percent, query};
@@ -187,7 +189,7 @@ impl NamedLeave<'_> {
         let to = NodeId(u128::from_str_radix(&member.id, 16).map_err(|_| Failure::Silent)?);
         let number = SysRng.try_next_u64().map_err(|_| Failure::Silent)?;
         let mut answers = self.requests.subscribe_to_leave_answers();
-        let is_urgent = self.action == LeaveAction::Start && leave::is_urgent(self.query);
+        let is_urgent = self.action == LeaveAction::Start && leave::has(self.query, URGENT_QUERY);
         let action = if is_urgent { LeaveAction::StartUrgent } else { self.action };
         let mut request = LeaveRequest { number, action, change_count: 0, proof: Vec::new() };
         for _ in 0..ATTEMPTS_MAX {

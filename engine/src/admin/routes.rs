@@ -103,7 +103,7 @@ impl<'a> Change<'a> {
     /// The members that it removes and `--force`, or a setting and its value, separated by spaces.
     pub(super) fn arguments(&self, query: Option<&str>) -> Vec<u8> {
         let force = (query == Some(FORCE_REMOVAL_QUERY)
-            || self.event == "leave" && leave::is_forced(query))
+            || self.event == "leave" && leave::has(query, FORCE_REMOVAL_QUERY))
         .then_some("--force");
         let words: Vec<&str> = match self.member {
             Some(member) => [member].into_iter().chain(force).collect(),

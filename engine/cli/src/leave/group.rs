@@ -10,7 +10,7 @@ use console::Term;
 use piccolo_admin_api::status::{LeaveProgress, Status};
 
 use super::LeaveFlags;
-use super::leaver::{Leaver, POLL_INTERVAL, slots_left_to_hand_over};
+use super::leaver::{Leaver, POLL_INTERVAL, StartOptions, slots_left_to_hand_over};
 use super::progress::Progress;
 use super::target::Target;
 use crate::error::CliError;
@@ -38,7 +38,7 @@ pub(super) fn find(targets: Vec<Target>) -> Result<Vec<Leaver>, CliError> {
 /// Asks all nodes to leave, and shows their progress until each has left or failed.
 pub(super) fn leave(
     leavers: Vec<Leaver>,
-    query: &[&str],
+    options: StartOptions,
     flags: &LeaveFlags,
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
@@ -49,7 +49,7 @@ pub(super) fn leave(
         let spawn = |(index, leaver): (usize, Leaver)| {
             let sender = sender.clone();
             scope.spawn(move || {
-                leaver.start(query)?;
+                leaver.start(options)?;
                 let outcome = leaver.wait_until_left(seconds, interval, |status| {
                     let sent = sender.send((index, Some(status.clone())));
                     sent.map_err(|_| CliError::Output(ErrorKind::BrokenPipe.into()))

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use piccolo_admin_api::AWAIT_LEAVE_OUTCOME_QUERY;
-use piccolo_admin_api::leave::{CANCEL_PATH, START_PATH};
+use piccolo_admin_api::leave::{CANCEL_PATH, START_PATH, URGENT_QUERY};
 use piccolo_admin_api::status::{MemberState, Status};
+use piccolo_admin_api::{AWAIT_LEAVE_OUTCOME_QUERY, FORCE_REMOVAL_QUERY};
 use serde::de::DeserializeOwned;
 
 use super::relay::{Relay, retry};
@@ -33,6 +33,15 @@ pub(super) struct Leaver {
     pub(super) has_left: bool,
 }
 
+/// How a node should leave.
+#[derive(Clone, Copy)]
+pub(super) struct StartOptions {
+    /// It leaves even if the other nodes lack room.
+    pub(super) force: bool,
+    /// Its migrations do not yield to clients.
+    pub(super) urgent: bool,
+}
+
 /// The result of one poll.
 pub(super) enum Poll {
     Status(Box<Status>),
@@ -55,12 +64,16 @@ impl Leaver {
         if self.relay.is_some() { retry(fetch) } else { fetch() }
     }
 
-    /// Asks the node to leave. `query` has the parameters of the request.
-    pub(super) fn start(&self, query: &[&str]) -> Result<(), CliError> {
-        let post = |query| self.post("/v1/node/leave", START_PATH, query);
-        match post(query) {
-            // A node of 0.6.0 sees `force` only if no parameter follows it.
-            Err(CliError::Refused { status: 409, .. }) if query.len() > 1 => post(&query[..1]),
+    /// Asks the node to leave.
+    pub(super) fn start(&self, options: StartOptions) -> Result<(), CliError> {
+        let StartOptions { force, urgent } = options;
+        let query = [force.then_some(FORCE_REMOVAL_QUERY), urgent.then_some(URGENT_QUERY)];
+        let query: Vec<_> = query.into_iter().flatten().collect();
+        match self.post("/v1/node/leave", START_PATH, &query) {
+            // A node of 0.6.0 has no urgent leave, and sees `force` only as the sole parameter.
+            Err(CliError::Refused { status: 409, .. }) if force && urgent => {
+                self.start(StartOptions { force, urgent: false })
+            }
             reply => reply,
         }
     }
