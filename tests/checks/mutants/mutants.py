@@ -1173,7 +1173,7 @@ RETIREMENT = [
            "member.generation > it.generation", "false",
            unit("core", "retirement::tests::")),
     Mutant("a member is retired beside an older release", RETIREMENT_PROPOSER,
-           "self.may_retire && self.unneeded", "self.unneeded",
+           "    && state.may_omit_retired_members()", "    && (state.may_omit_retired_members() || true)",
            operating("retirement::no_member_retires")),
     Mutant("members that died beside an older release outvote the others", RETIREMENT_PROPOSER,
            "!once_unneeded.contains(&it.id)", "!once_unneeded.contains(&it.id) || true",

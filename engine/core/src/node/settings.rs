@@ -97,7 +97,7 @@ impl Node {
                 has_three && it.has_stopped() && it.has_disk() && now.since(it.since) < grace;
             (it.state != State::Left || is_restarting)
                 && self.is_full_member(it)
-                && !self.retirement_proposer.is_retiring(it, now)
+                && !self.retirement_proposer.is_retiring(&self.state, it, now)
         };
         let members = || self.state.gossip.members().filter(is_new);
         let has_old_member = self.state.gossip.members().any(|it| !is_new(&it) && counts(&it));

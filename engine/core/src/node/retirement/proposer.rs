@@ -29,8 +29,6 @@ pub(in crate::node) struct RetirementProposer {
     /// The absent members that only an older release has kept from retiring. They pile up, and must
     /// not outvote the live members once the last old node has died.
     once_unneeded: BTreeSet<NodeId>,
-    /// No live member runs a release that knows no retirement.
-    may_retire: bool,
     /// The changes that are due, and since when.
     due: Vec<RecordChange>,
     due_since: Moment,
@@ -41,14 +39,13 @@ impl RetirementProposer {
     /// Call this with each refresh of the view.
     pub(in crate::node) fn observe(&mut self, state: &NodeState, now: Moment) {
         self.replacements.observe(state, now);
-        self.may_retire = state.may_omit_retired_members();
         self.once_unneeded.retain(|id| state.gossip.member(*id).is_some_and(is_absent));
         let overdue = state.expected_members().filter(|it| is_overdue(state, it));
         let unneeded = overdue.filter(|it| is_unneeded(state, it, &self.once_unneeded, now));
         let unneeded = unneeded.map(|it| it.id).collect();
         if self.unneeded != unneeded {
             (self.unneeded, self.unneeded_since) = (unneeded, now);
-        } else if !self.may_retire && self.is_confirmed(now) {
+        } else if !state.may_omit_retired_members() && self.is_confirmed(now) {
             self.once_unneeded.extend(unneeded);
         }
     }
@@ -59,8 +56,15 @@ impl RetirementProposer {
 
     /// Whether a member is about to be retired. The elections of all slots have already replaced
     /// it, so it has no vote on that: it might be needed for a majority.
-    pub(in crate::node) fn is_retiring(&self, member: &Member, now: Moment) -> bool {
-        self.may_retire && self.unneeded.contains(&member.id) && self.is_confirmed(now)
+    pub(in crate::node) fn is_retiring(
+        &self,
+        state: &NodeState,
+        member: &Member,
+        now: Moment,
+    ) -> bool {
+        self.unneeded.contains(&member.id)
+            && self.is_confirmed(now)
+            && state.may_omit_retired_members()
     }
 
     /// The changes for this node to propose now.
@@ -93,7 +97,7 @@ impl RetirementProposer {
         now: Moment,
     ) -> Vec<RecordChange> {
         let mut replacements = self.replacements.assign(state);
-        replacements.retain(|_, _| self.may_retire);
+        replacements.retain(|_, _| state.may_omit_retired_members());
         let change = |member: &Member| {
             let current = state.retirements.records.get(&member.name).cloned().unwrap_or_default();
             // A node that has missed the news of a death still lists that member as live.
@@ -101,7 +105,7 @@ impl RetirementProposer {
             let goal = if member.state.is_live() && answers {
                 MemberRecord::default()
             } else {
-                let (stage, generation) = if self.is_retiring(member, now) {
+                let (stage, generation) = if self.is_retiring(state, member, now) {
                     (Stage::Retired, member.generation)
                 } else {
                     (current.stage, current.generation)

@@ -23,7 +23,7 @@ struct Sighting {
 
 impl Replacements {
     pub(super) fn observe(&mut self, state: &NodeState, now: Moment) {
-        // The name of a member that has left can join anew.
+        // The name of a member that has left can join again.
         let members = || state.members().filter(|it| it.state.is_live() || is_absent(it));
         for member in members() {
             let is_serving = member.state == State::Alive;
