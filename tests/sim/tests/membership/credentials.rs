@@ -290,6 +290,26 @@ fn a_cluster_with_another_name_claims_no_node() {
 }
 
 #[test]
+fn members_without_a_name_of_their_own_claim_no_node_of_another_cluster() {
+    for_seeds(
+        "members_without_a_name_of_their_own_claim_no_node_of_another_cluster",
+        0..16,
+        |seed| {
+            let mut world = World::with_key_on_odd_seeds(seed, 0.0);
+            form(&mut world, &[Name("a"), Plain, Plain, Plain]);
+            world.crash(3);
+            let founder = start(&mut world, Name("b"), &[], Start::Create(ClusterId(2)));
+            world.nodes[3].seeds = vec![address(founder as u16 + 1)];
+            world.start(3, JOIN_ONLY);
+            world.run(seconds(60));
+            assert_eq!(world.gossip(3).cluster_name(), Some("b"));
+            assert_eq!(world.count(|event| matches!(event, Event::Disputed { .. })), 0);
+            assert_eq!((refused(&world), world.count(is_stop)), (vec![], 0));
+        },
+    );
+}
+
+#[test]
 fn rolling_restarts_give_remove_and_change_a_cluster_name() {
     for_seeds("rolling_restarts_give_remove_and_change_a_cluster_name", 0..16, |seed| {
         let mut world = World::with_key_on_odd_seeds(seed, 0.05);
