@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use piccolo_core::shard::MigrationBudget;
 use piccolo_gossip::RemoveError;
 
 use crate::world::World;
@@ -10,6 +11,16 @@ use crate::world::World;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl World {
+    /// Sets `--move-steps-per-second` of the nodes that run.
+    pub fn set_migration_rate(&mut self, steps_per_second: u64) {
+        let budget = MigrationBudget { steps_per_second, ..MigrationBudget::default() };
+        for host in self.running() {
+            for thread in &mut self.instance(host).shards {
+                thread.shard.set_migration_budget(budget);
+            }
+        }
+    }
+
     /// Stops a process gracefully for a restart, as SIGTERM does.
     pub fn terminate(&mut self, host: usize) {
         self.request_stop(host, true);

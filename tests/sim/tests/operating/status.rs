@@ -1,7 +1,6 @@
 //! `status` and `/readyz` report the true state of the cluster.
 
 use piccolo_admin_api::recovery::RecoveryReply;
-use piccolo_core::shard::MigrationBudget;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 use piccolo_sim::reply::Value;
@@ -122,11 +121,8 @@ fn routine_changes_are_named_and_are_neither_down_nor_advised_on() {
         if nodes > 3 {
             expect_at_most(&mut world, Grade::Ok);
             // Otherwise few slots migrate before any report shows their progress.
-            let budget = MigrationBudget { steps_per_second: 100, ..MigrationBudget::default() };
-            for host in (0..nodes).filter(|_| Slot::COUNT < 1000) {
-                for thread in &mut world.instance(host).shards {
-                    thread.shard.set_migration_budget(budget);
-                }
+            if Slot::COUNT < 1000 {
+                world.set_migration_rate(100);
             }
             world.leave(host);
             await_finding(&mut world, &format!("node-{host} is leaving: "));

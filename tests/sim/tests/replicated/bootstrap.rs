@@ -21,19 +21,8 @@ pub(crate) fn start_bootstrap_nodes(world: &mut World) {
     for host in BOOTSTRAP_HOSTS {
         world.start(host, &StartMode::Bootstrap(BOOTSTRAP_HOSTS.into()));
     }
-    set_migration_rate(world, 1);
+    world.set_migration_rate(1);
     world.run_until("all is served", 30 * SECOND, |world| !world.served_by().contains(&None));
-}
-
-pub(crate) fn set_migration_rate(world: &mut World, steps_per_second: u64) {
-    for host in world.running() {
-        for shard_thread in &mut world.instance(host).shards {
-            shard_thread.shard.set_migration_budget(MigrationBudget {
-                steps_per_second,
-                ..MigrationBudget::default()
-            });
-        }
-    }
 }
 
 /// Clients write for a moment, then the leader of one of their keys is lost permanently.
@@ -50,7 +39,7 @@ fn write_and_lose_a_leader(world: &mut World) {
 /// Kills and removes a node, and checks that every acknowledged write survives.
 fn lose_node(world: &mut World, victim: usize) {
     world.kill(victim);
-    set_migration_rate(world, MigrationBudget::STEPS_PER_SECOND);
+    world.set_migration_rate(MigrationBudget::STEPS_PER_SECOND);
     let other = world.running()[0];
     world.run_until("it is given up", 60 * SECOND, |world| world.remove(other, victim).is_ok());
     world.settle(120 * SECOND);
@@ -75,7 +64,7 @@ fn writes_right_after_an_outage_survive_the_loss_of_a_disk() {
         let mut world = World::with_replicas(seed, &[1, 2, 1], 3);
         (0..3).for_each(|host| world.give_drive(host, Persistence::Keys, SyncPolicy::Always));
         start_bootstrap_nodes(&mut world);
-        set_migration_rate(&mut world, MigrationBudget::STEPS_PER_SECOND);
+        world.set_migration_rate(MigrationBudget::STEPS_PER_SECOND);
         world.settle(60 * SECOND);
         (0..3).for_each(|host| world.cut_power(host));
         start_bootstrap_nodes(&mut world);
@@ -95,7 +84,7 @@ fn the_creator_writes_alone_only_while_the_other_of_two_is_silent() {
     for_seeds(name, SEEDS, |seed| {
         let mut world = World::with_replicas(seed, &[1, 2], 3);
         (0..2).for_each(|host| world.start(host, &StartMode::Bootstrap(vec![0, 1])));
-        set_migration_rate(&mut world, 1);
+        world.set_migration_rate(1);
         world.run_until("all is served", 30 * SECOND, |world| !world.served_by().contains(&None));
         let creator = world.served_by()[0].unwrap();
         world.pause(1 - creator, 4 * SECOND);

@@ -11,7 +11,7 @@ use piccolo_sim::for_seeds;
 use piccolo_sim::world::{World, start_all};
 use piccolo_wal::SyncPolicy;
 
-use crate::bootstrap::{set_migration_rate, start_bootstrap_nodes};
+use crate::bootstrap::start_bootstrap_nodes;
 use crate::{SECOND, SEEDS, assert_no_errors};
 
 /// A settled cluster of `nodes` on three hosts, with keys that quiet clients have written.
@@ -410,7 +410,7 @@ fn a_founder_that_is_cut_off_acknowledges_no_write() {
 
 /// Hosts 1 and 2 join host 0, and get hardly any slot by the pace of rebalancing.
 fn grow(world: &mut World) {
-    set_migration_rate(world, 1);
+    world.set_migration_rate(1);
     (1..3).for_each(|host| world.start(host, &StartMode::Join(vec![0])));
     world.run_until("three are alive", 10 * SECOND, |world| {
         world.instance(0).node.members().filter(|member| member.state == State::Alive).count() == 3
@@ -446,7 +446,7 @@ fn an_outage_during_growth_is_reported_as_no_loss() {
         world.run(SECOND / 2);
         (0..3).for_each(|host| world.cut_power(host));
         (0..3).for_each(|host| world.start(host, &StartMode::Join(vec![0, 1, 2])));
-        set_migration_rate(&mut world, MigrationBudget::STEPS_PER_SECOND);
+        world.set_migration_rate(MigrationBudget::STEPS_PER_SECOND);
         world.run_until("all are ready", 60 * SECOND, |world| {
             let reasons = [0, 1, 2].map(|host| world.instance(host).node.not_ready_because());
             assert!(!reasons.iter().flatten().any(|why| why.contains("lost")), "{reasons:?}");
