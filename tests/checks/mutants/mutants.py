@@ -1206,6 +1206,8 @@ RETIREMENT = [
            "&& self.remembers_returns(&cache.list)", "", CACHE_LOSS),
     Mutant("a cache waits for a retired member", NODE + "cache.rs",
            "self.remembers_returns(&cache.list)", "cache.list.nodes.is_empty()", CACHE_LOSS),
+    Mutant("a leader whose followers are all gone keeps its slot", SHARD + "replicas/routes.rs",
+           " || !group.config().has(successor)", "", unit("core", "a_leader_steps_down_when")),
     Mutant("one join replaces several members", NODE + "retirement/replacements.rs",
            "!is_used(&joiner.name)", "(is_used(&joiner.name) || true)",
            operating("retirement::each_join")),

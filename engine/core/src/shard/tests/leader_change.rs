@@ -1,7 +1,11 @@
 //! A change of leader: the writes that are in flight, and the replicas that are behind.
 
+use std::time::Duration;
+
 use piccolo_gossip::State::{Alive, Leaving, Suspect};
 use piccolo_ring::group::ANY_RING;
+use piccolo_schema::ids::{NodeId, Term};
+use piccolo_schema::slot_message::Route;
 use piccolo_schema::slot_message::{Body, SlotMessage};
 
 use super::cluster::{A, B, C, Cluster, KEY, requests, slot};
@@ -55,4 +59,15 @@ fn a_leader_checks_its_slots_again_when_a_suspect_turns_out_to_be_leaving() {
         let marked = &cluster.shard(A).slots.pending_checks.slots_to_check_for_migration;
         assert_eq!(marked.contains(slot()), is_marked, "{state:?}");
     }
+}
+
+#[test]
+fn a_leader_steps_down_when_it_learns_of_a_successor_outside_its_config() {
+    let mut cluster = Cluster::new();
+    let own = cluster.group(A).route();
+    let shard = cluster.shard(A);
+    let later = Route { term: Term(own.term.0 + 1), leader: NodeId(4), ..own };
+    shard.slots.learn_route(&mut shard.env, &later, true);
+    cluster.wait(Duration::from_secs(1));
+    assert!(!cluster.group(A).is_leader());
 }
