@@ -52,6 +52,20 @@ fn a_recorder_passes_over_an_address_of_another_cluster() {
 }
 
 #[test]
+fn a_timeout_beside_another_cluster_names_the_own_node_and_ends_no_recording() {
+    let mut cluster = Cluster::start("identity-timeout", 3, &[]);
+    let [first, own] = [0, 1].map(|at| cluster.nodes[at].client);
+    let mut recorder = start_recorder("identity-timeout", &format!("{first},{own}"), &["--wait=2"]);
+    cluster.nodes[2].kill();
+    let _other = replace_with_other_cluster(&mut cluster.nodes[0], "identity-timeout", &[]);
+    recorder.wait_for_output(&format!("({first} belongs to another cluster"));
+    recorder.wait_for_output(&format!("timed out waiting for {own} after 2 s"));
+    recorder.signal("TERM");
+    recorder.wait(HANG_TIMEOUT);
+    assert!(!recorder.printed().contains("and start again"), "{}", recorder.printed());
+}
+
+#[test]
 fn an_import_writes_nothing_to_another_cluster_at_the_address_of_its_target() {
     let source = Node::start_single("identity-import-source", &[]);
     let mut target = Node::start_single("identity-import", &["--max-memory", "16m"]);

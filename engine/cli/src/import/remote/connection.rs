@@ -29,8 +29,9 @@ pub(crate) struct RetryingConnection {
     socket: Option<RespSocket>,
     /// The addresses at which the last connection has led to another cluster.
     foreign_addresses: BTreeMap<String, Mismatch>,
-    /// Whether a node of the expected cluster has replied in the latest round of attempts.
-    has_recent_reply: bool,
+    /// The node of the expected cluster that last sent a transient error to the current
+    /// requests, and that error.
+    last_refusal: Option<(Address, String)>,
     /// The database that `socket` has selected.
     selected_database: u64,
     /// How many sockets it has opened. The server keeps some state only for one, such as tracking.
@@ -71,7 +72,7 @@ impl RetryingConnection {
             alternatives,
             socket: None,
             foreign_addresses: BTreeMap::new(),
-            has_recent_reply: false,
+            last_refusal: None,
             selected_database: 0,
             socket_count: 0,
             has_server_ever_replied: false,
@@ -140,9 +141,9 @@ impl RetryingConnection {
     ) -> Result<(), ImportError> {
         let mut pending: VecDeque<usize> = (0..requests.len()).collect();
         let (mut deadline, mut has_printed) = (Deadline::after(self.timeout), false);
+        self.last_refusal = None;
         loop {
             let before = pending.len();
-            self.has_recent_reply = false;
             let Err(failure) = self.try_each_address(requests, &mut pending, &mut each) else {
                 return Ok(());
             };
@@ -151,17 +152,32 @@ impl RetryingConnection {
                 deadline = Deadline::after(self.timeout);
             }
             if deadline.remaining().is_none() || interrupt::is_requested() {
-                // A recreated cluster may have only some of the addresses.
-                let is_gone = !self.has_recent_reply && !interrupt::is_requested();
-                return Err(match self.foreign_addresses.first_key_value().filter(|_| is_gone) {
-                    Some((address, mismatch)) => replaced_error(address, mismatch),
-                    None => ImportError::GaveUp(self.address.to_string(), reason, seconds),
-                });
+                return Err(self.timeout_error(reason));
             }
             if self.shows_progress() && !std::mem::replace(&mut has_printed, true) {
                 print_line(&format!("waiting up to {seconds} s for {}: {reason}", self.address));
             }
             pause(RETRY_INTERVAL);
+        }
+    }
+
+    /// Never names an address of another cluster as the server, since advice may refer to it.
+    fn timeout_error(&self, reason: String) -> ImportError {
+        let gave_up =
+            |at: &Address, why| ImportError::GaveUp(at.to_string(), why, self.timeout.as_secs());
+        let Some((foreign, mismatch)) = self.foreign_addresses.first_key_value() else {
+            return gave_up(&self.address, reason);
+        };
+        let is_own = |it: &Address| !self.foreign_addresses.contains_key(&it.host_and_port);
+        let refusal = self.last_refusal.as_ref().filter(|(address, _)| is_own(address));
+        let mut addresses = [&self.address].into_iter().chain(&self.alternatives);
+        match (refusal, addresses.find(|it| is_own(it))) {
+            (Some((own, why)), _) => gave_up(own, format!("{why} ({foreign} {mismatch})")),
+            (None, Some(own)) if interrupt::is_requested() => {
+                gave_up(own, format!("it does not answer ({foreign} {mismatch})"))
+            }
+            // A recreated cluster may have only some of the addresses.
+            (None, _) => replaced_error(foreign, mismatch),
         }
     }
 
@@ -222,7 +238,9 @@ impl RetryingConnection {
             let reply = socket.receive()?;
             if is_error(reply) {
                 let permanent = || AttemptError::Permanent(self.unexpected_reply_error(reply));
-                return Err(transient_error(reply).unwrap_or_else(permanent));
+                let failure = transient_error(reply).unwrap_or_else(permanent);
+                self.last_refusal = Some((self.address.clone(), failure.to_string()));
+                return Err(failure);
             }
             self.selected_database = self.database();
         }
@@ -230,13 +248,16 @@ impl RetryingConnection {
         let mut outcome = Ok(());
         for _ in 0..pending.len() {
             let reply = &*socket.receive_result(&requests[pending[0]])?;
-            (self.has_server_ever_replied, self.has_recent_reply) = (true, true);
+            self.has_server_ever_replied = true;
             if self.reconnects_if_read_only
                 && ServerError::of_reply(reply) == Some(ServerError::ReadOnly)
             {
                 return Err(AttemptError::Transient(status_or_error_text(reply)));
             }
             if let Some(failure) = transient_error(reply) {
+                if outcome.is_ok() {
+                    self.last_refusal = Some((self.address.clone(), failure.to_string()));
+                }
                 outcome = Err(failure);
                 pending.rotate_left(1);
             } else if let Some(at) = pending.pop_front() {
