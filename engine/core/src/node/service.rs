@@ -92,6 +92,14 @@ impl Service {
         self.observed_at >= self.users_confirmed_until
     }
 
+    /// A node that has never seen a dead member alive omits it from its ring. It accepts no new
+    /// replica until the other nodes do so too.
+    fn awaits_grace_period(&self, state: &NodeState) -> bool {
+        let details = || state.members().map(|member| self.changes.details(state, member));
+        state.members().any(|it| it.state == State::Dead && !state.is_past_grace(it))
+            && details().any(|it| it.joining || it.restarted)
+    }
+
     pub(super) fn observe(
         &mut self,
         state: &NodeState,
@@ -109,6 +117,9 @@ impl Service {
         self.slots.unreadable = self.slots.unreadable.max(links.stalled_slots);
         let replicas = state.target.placement.replicas();
         self.moves.observe(now, reports.values().copied(), replicas, state.is_rebalancing_paused());
+        if self.awaits_grace_period(state) {
+            self.moves = StallDetector::default();
+        }
         let peer_serves_more = self.slots.unreached > 0 && reports.values().any(|it| it.serves_all);
         self.peer_serves_more_since =
             peer_serves_more.then(|| self.peer_serves_more_since.unwrap_or(now));

@@ -168,6 +168,35 @@ fn an_outage_is_down_within_five_seconds_and_recovery_is_named_only_for_dead_mem
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_replacement_that_waits_for_the_grace_period_is_no_stalled_repair() {
+    for_seeds(
+        "a_replacement_that_waits_for_the_grace_period_is_no_stalled_repair",
+        SEEDS,
+        |seed| {
+            let world = &mut World::with_replicas(seed, &[1; 4], 3);
+            world.hosts.iter_mut().for_each(|host| host.down_grace = 30 * SECOND);
+            world.checkers.allow_slow_replies = true;
+            start_all(world, 3);
+            world.settle(60 * SECOND);
+            world.kill(2);
+            await_finding(world, "node-2 is dead");
+            world.start(3, &StartMode::Join(vec![0]));
+            world.run(6 * SECOND);
+            for _ in 0..20 {
+                world.run(SECOND);
+                for host in [0, 1, 3] {
+                    let text = status_at(world, host).1;
+                    assert!(text.contains("once node-2 is back, or after --down-grace"), "{text}");
+                    assert!(!world.instance(host).node.service_status().are_moves_stalled);
+                }
+            }
+            world.run_until("OK", 30 * SECOND, |world| status_at(world, 0).0 == Grade::Ok);
+        },
+    );
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn each_join_ends_the_warning_of_one_retired_member() {
     for_seeds("each_join_ends_the_warning_of_one_retired_member", 0..3, |seed| {
         let (is_cache, keeps) = [
