@@ -84,6 +84,7 @@ fn a_node_that_has_left_still_reports_on_the_rest_of_its_group() {
     write_keys(&cluster.nodes[0], "v");
     let b = cluster.nodes[1].admin.0;
     assert_leave(b, &["a", "b", "c", "--dry-run"], 1, "no node would remain");
+    assert_leave(b, &["a", "b", "c", "--force"], 1, "stop the nodes with SIGTERM");
     assert_leave(b, &["b", "c", "b", "-o", "json"], 0, "\"left\"");
     for name in ["b", "c"] {
         forget_left(&mut cluster, name);

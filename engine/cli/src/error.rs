@@ -355,6 +355,9 @@ pub enum CliError {
         /// Its last admin address.
         address: SocketAddr,
     },
+    /// All running members should leave.
+    #[error("no node would remain to hold the keys: add a node, or stop the nodes with SIGTERM")]
+    NoNodeWouldRemain,
 }
 
 /// What is likely to be using the port that this flag names.

@@ -146,7 +146,7 @@ impl LeaveModeFlags {
         }
         let written = output.write(out, &forecast, |out| forecast::draw(&forecast, out));
         // A closed pipe must not hide the refusal.
-        self.refuse_unless_forced(forecast.refused_because).and(written)
+        self.refuse_unless_forced(&forecast).and(written)
     }
 
     /// Fails if the leave is refused, and otherwise returns its warnings. A command that is
@@ -158,15 +158,17 @@ impl LeaveModeFlags {
         let Some(mut forecast) = forecast::fetch(leavers)? else {
             return Ok(vec![UNCHECKED_WARNING.into()]);
         };
-        forecast.warnings.extend(self.refuse_unless_forced(forecast.refused_because)?);
+        self.refuse_unless_forced(&forecast)?;
+        forecast.warnings.extend(forecast.refused_because);
         Ok(forecast.warnings)
     }
 
-    /// Returns the reason for a refusal that `--force` overrides.
-    fn refuse_unless_forced(&self, reason: Option<String>) -> Result<Option<String>, CliError> {
-        match reason {
+    /// If no node remains, the last one would refuse only after the others have left.
+    fn refuse_unless_forced(&self, forecast: &LeaveForecast) -> Result<(), CliError> {
+        match forecast.refused_because.clone() {
+            Some(_) if forecast.nodes.is_empty() => Err(CliError::NoNodeWouldRemain),
             Some(reason) if !self.force => Err(CliError::LeaveRefused { reason }),
-            overridden => Ok(overridden),
+            _ => Ok(()),
         }
     }
 }
