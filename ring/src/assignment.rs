@@ -18,15 +18,26 @@ pub(crate) struct Member<'a> {
     pub(crate) worker: Option<&'a str>,
     /// Its relative share of the slots; not zero.
     pub(crate) weight: u16,
+    /// Either all members have a team, or none.
+    pub(crate) team: Option<u32>,
 }
 
 /// The owners of every slot as indexes into `members`: `replicas` entries per slot, in slot order.
 ///
 /// `members` are distinct and sorted by name. `replicas` is from 1 to their number.
 pub(crate) fn assign_slot_owners(members: &[Member<'_>], replicas: usize) -> Vec<u16> {
-    let ring = Ring::new(members.iter().map(|member| (member.name, member.weight)));
     let (nodes, zones) = weighted_nodes(members);
-    let mut replica_load = NodeSlotLoads::new(share::replica_caps(&nodes, zones, replicas));
+    let mut replica_caps = share::replica_caps(&nodes, zones, replicas);
+    let ring = if members.iter().all(|member| member.team.is_none()) {
+        Ring::new(members.iter().map(|member| (member.name, member.weight)))
+    } else {
+        // Teammates then reach their caps at the same slot, and no slot has owners in two teams.
+        for cap in &mut replica_caps {
+            *cap = cap.next_multiple_of(replicas as u64).min(Slot::COUNT.into());
+        }
+        Ring::of_teams(members.iter().filter_map(|it| Some((it.name, it.weight, it.team?))))
+    };
+    let mut replica_load = NodeSlotLoads::new(replica_caps);
     let mut primary_load = NodeSlotLoads::new(share::primary_caps(&nodes));
     // Assign all primaries first: a primary is a replica too, and must not find its node's replica
     // cap used up. A node's replica cap is never below its primary cap.
@@ -331,6 +342,7 @@ mod tests {
                     name: &names[node],
                     zone: &names[zone(node)],
                     worker: None,
+                    team: None,
                     weight: 1 + draw(3, node, weight) as u16,
                 })
                 .collect();

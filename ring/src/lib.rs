@@ -13,6 +13,8 @@ pub mod group;
 pub mod placement;
 mod share;
 pub mod stable_hash;
+#[doc(hidden)]
+pub mod teams;
 pub mod token;
 pub mod workers;
 pub mod zones;

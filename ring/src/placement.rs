@@ -1,5 +1,5 @@
 //! Slot placement by consistent hashing with bounded loads: a pure function of the members' names,
-//! weights, zones and workers.
+//! weights, zones, workers and teams.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,12 +9,16 @@ use piccolo_schema::ids::{NodeId, Slot};
 
 use crate::assignment::{self, Member};
 use crate::stable_hash::StableHash;
-use crate::token::TOKENS_PER_WEIGHT;
+use crate::teams::Teams;
+use crate::token::{TEAM_TOKENS_PER_WEIGHT, TOKENS_PER_WEIGHT};
 use crate::workers::Workers;
 
 /// The version of the placement algorithm. A change to any of its parts (tokens, cap, walk, zones)
 /// needs a new number: nodes that place differently must not agree on a digest.
 pub const ALGORITHM: u16 = 1;
+
+/// The version of the placement by [teams](crate::teams).
+const TEAMS_ALGORITHM: u16 = 2;
 
 /// The maximum weight of a node; higher weights are clamped. It limits a member to 6400 tokens,
 /// which every node has to store and sort.
@@ -40,6 +44,8 @@ pub struct Placement {
     candidates: Vec<Candidate>,
     /// The workers by which replicas are placed.
     workers: Workers,
+    /// Empty unless replicas are placed by teams.
+    teams: Teams,
     /// The requested replication factor, even if there are fewer nodes.
     replicas: usize,
     /// The most replicas of a slot that one zone may hold.
@@ -77,7 +83,24 @@ impl Placement {
     ///
     /// As [`Self::new`].
     pub fn on_workers(candidates: &[Candidate], replicas: usize, workers: &Workers) -> Self {
+        Self::with_teams(candidates, replicas, workers, &Teams::new())
+    }
+
+    /// As [`Self::on_workers`], and teammates share their slots. A candidate without a team has
+    /// lost its place to another, and is left out. Empty `teams` have no effect.
+    ///
+    /// # Panics
+    ///
+    /// As [`Self::new`].
+    #[doc(hidden)]
+    pub fn with_teams(
+        candidates: &[Candidate],
+        replicas: usize,
+        workers: &Workers,
+        teams: &Teams,
+    ) -> Self {
         let mut candidates = candidates.to_vec();
+        candidates.retain(|it| teams.is_empty() || it.weight == 0 || teams.contains_key(&it.name));
         candidates.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         candidates.dedup_by(|later, first| later.name == first.name);
         for candidate in &mut candidates {
@@ -87,8 +110,10 @@ impl Placement {
         assert!(u16::try_from(weighted.len()).is_ok(), "{} members", weighted.len());
         let ids: Vec<NodeId> = weighted.iter().map(|of| of.id).collect();
         let replicas_per_slot = replicas.min(weighted.len());
-        let members: Vec<Member<'_>> =
-            weighted.into_iter().map(|it| Member::of(it, workers)).collect();
+        let members: Vec<Member<'_>> = weighted
+            .into_iter()
+            .map(|it| Member { team: teams.get(&it.name).copied(), ..Member::of(it, workers) })
+            .collect();
         let table = match replicas_per_slot {
             0 => Vec::new(),
             _ if members.len() == 1 => vec![0; Slot::COUNT.into()],
@@ -98,9 +123,9 @@ impl Placement {
             let nodes = &table[slot.index() * replicas_per_slot..][..replicas_per_slot];
             owners.extend(nodes.iter().map(|&node| ids[usize::from(node)]));
         };
-        let digest = digest(&candidates, replicas, workers);
+        let digest = digest(&candidates, replicas, workers, teams);
         let table = Self::from_owners_merging_ranges(candidates, replicas, digest, owners_of);
-        Self { workers: workers.clone(), ..table }
+        Self { workers: workers.clone(), teams: teams.clone(), ..table }
     }
 
     /// This placement with the nodes in `away` left out but not replaced, because they return soon.
@@ -110,7 +135,8 @@ impl Placement {
     pub fn without(&self, away: &BTreeSet<NodeId>) -> Self {
         let is_here = |of: &&Candidate| !away.contains(&of.id);
         let others: Vec<Candidate> = self.candidates.iter().filter(is_here).cloned().collect();
-        let fallback = LazyCell::new(|| Self::on_workers(&others, self.replicas, &self.workers));
+        let fallback =
+            LazyCell::new(|| Self::with_teams(&others, self.replicas, &self.workers, &self.teams));
         let owners_of = |slot: Slot, owners: &mut Vec<NodeId>| {
             owners.extend(self.owners(slot).iter().filter(|owner| !away.contains(owner)));
             if owners.is_empty() {
@@ -177,7 +203,7 @@ impl Placement {
         let Self { replicas, digest, zone_limit, .. } = *self;
         let candidates = self.candidates.clone();
         let table = Self::from_owners_merging_ranges(candidates, replicas, digest, owners_of);
-        Self { zone_limit, workers: self.workers.clone(), ..table }
+        Self { zone_limit, workers: self.workers.clone(), teams: self.teams.clone(), ..table }
     }
 
     /// The same replicas, but each of these slots is led by its node, if that is one of its owners.
@@ -236,6 +262,7 @@ impl Placement {
             candidates,
             replicas,
             workers: Workers::new(),
+            teams: Teams::new(),
             zone_limit: None,
             digest,
             range_by_slot,
@@ -267,6 +294,12 @@ impl Placement {
     /// The candidates, sorted by name and with their weights clamped.
     pub fn candidates(&self) -> &[Candidate] {
         &self.candidates
+    }
+
+    /// The team of each candidate that takes slots; empty without teams.
+    #[doc(hidden)]
+    pub fn teams(&self) -> &Teams {
+        &self.teams
     }
 
     /// The requested replication factor. Slots have fewer replicas if there are fewer nodes.
@@ -306,6 +339,7 @@ impl<'a> Member<'a> {
             zone,
             worker: workers.get(id).map(String::as_str),
             weight: WEIGHT_MAX.min(*weight),
+            team: None,
         }
     }
 }
@@ -320,15 +354,21 @@ pub fn slot_caps(candidates: &[Candidate], replicas: usize) -> Vec<u64> {
 }
 
 /// Hashes the inputs of a placement: the algorithm, the replication factor and the candidates.
-fn digest(candidates: &[Candidate], replicas: usize, workers: &Workers) -> u64 {
+fn digest(candidates: &[Candidate], replicas: usize, workers: &Workers, teams: &Teams) -> u64 {
+    let (algorithm, tokens) = if teams.is_empty() {
+        (ALGORITHM, TOKENS_PER_WEIGHT)
+    } else {
+        (TEAMS_ALGORITHM, TEAM_TOKENS_PER_WEIGHT)
+    };
     let begun = StableHash::new()
-        .number(u64::from(ALGORITHM))
-        .number(u64::from(TOKENS_PER_WEIGHT))
+        .number(u64::from(algorithm))
+        .number(u64::from(tokens))
         .number(replicas as u64)
         .number(candidates.len() as u64);
     candidates
         .iter()
         .fold(begun, |hash, candidate| {
+            let hash = teams.get(&candidate.name).map_or(hash, |it| hash.number(u64::from(*it)));
             let worker = workers.get(&candidate.id).into_iter();
             worker
                 .fold(hash, |hash, it| hash.field(it.as_bytes()))

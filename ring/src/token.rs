@@ -1,6 +1,7 @@
 //! Tokens (virtual nodes): the positions on the hash ring that a member's name determines.
 
 use crate::stable_hash::StableHash;
+use crate::teams::team_name;
 use hashring::HashRing;
 use std::hash::{BuildHasher, Hash, Hasher};
 
@@ -8,9 +9,20 @@ use std::hash::{BuildHasher, Hash, Hasher};
 /// cap causes more migrations. More make more ranges.
 pub const TOKENS_PER_WEIGHT: u32 = 64;
 
+/// The same for a member of a team. Three teammates then have as many ranges as without teams.
+pub(crate) const TEAM_TOKENS_PER_WEIGHT: u32 = 192;
+
+/// The bits of a token that differ among teammates. They decide which one is the primary.
+const OWN_BITS: u64 = 0xffff;
+
 /// The `index`th token of the node `name`: a position on a ring of 2^64, the same in every build.
 pub fn token(name: &str, index: u32) -> u64 {
     StableHash::new().field(name.as_bytes()).number(u64::from(index)).finish()
+}
+
+/// The `index`th token of the node `name` in a team. No slot lies between those of teammates.
+fn team_token(team: &str, name: &str, index: u32) -> u64 {
+    token(team, index) & !OWN_BITS | token(name, index) & OWN_BITS
 }
 
 /// A token on the ring.
@@ -24,8 +36,8 @@ pub(crate) struct Token {
 
 /// The tokens of all members, in a circle.
 pub(crate) struct Ring {
-    /// In ring order, no two at one position. `HashRing` has `into_iter` only with its default
-    /// hasher, so `lookup` cannot supply this order.
+    /// In ring order. `HashRing` has `into_iter` only with its default hasher, so `lookup` cannot
+    /// supply this order.
     sorted_tokens: Vec<Token>,
     /// Finds the index in `sorted_tokens` at which a walk begins.
     lookup: HashRing<LookupEntry, BuildIdentityHasher>,
@@ -41,18 +53,37 @@ impl Ring {
         Self::of(tokens.collect())
     }
 
+    /// The ring of `members` (name, weight and team, sorted by name).
+    pub(crate) fn of_teams<'a>(members: impl Iterator<Item = (&'a str, u16, u32)>) -> Self {
+        let tokens = members.zip(0..).flat_map(|((name, weight, team), node)| {
+            let (team, count) = (team_name(team), TEAM_TOKENS_PER_WEIGHT * u32::from(weight));
+            (0..count).map(move |index| Token { position: team_token(&team, name, index), node })
+        });
+        let mut tokens: Vec<Token> = tokens.collect();
+        tokens.sort_unstable_by_key(|token| (token.position, token.node));
+        Self::of_sorted(tokens, !OWN_BITS)
+    }
+
     /// Builds the ring from tokens in any order. Among equal tokens, keeps the one whose node's
-    /// name sorts first. `hashring` would return whichever its binary search finds.
-    fn of(mut sorted_tokens: Vec<Token>) -> Self {
-        sorted_tokens.sort_unstable_by_key(|token| (token.position, token.node));
-        sorted_tokens.dedup_by_key(|token| token.position);
+    /// name sorts first.
+    fn of(mut tokens: Vec<Token>) -> Self {
+        tokens.sort_unstable_by_key(|token| (token.position, token.node));
+        tokens.dedup_by_key(|token| token.position);
+        Self::of_sorted(tokens, u64::MAX)
+    }
+
+    /// A walk can begin only at the first of the tokens that are equal in `shared_bits`. Among
+    /// equal entries, `hashring` would return whichever its binary search finds.
+    fn of_sorted(sorted_tokens: Vec<Token>, shared_bits: u64) -> Self {
         let entry = |(token_index, token): (usize, &Token)| LookupEntry {
             position: token.position,
             token_index,
         };
+        let mut entries: Vec<_> = sorted_tokens.iter().enumerate().map(entry).collect();
+        entries.dedup_by_key(|entry| entry.position & shared_bits);
         let mut lookup = HashRing::with_hasher(BuildIdentityHasher);
         // One sort for all; `add` sorts for each.
-        lookup.batch_add(sorted_tokens.iter().enumerate().map(entry).collect());
+        lookup.batch_add(entries);
         Self { sorted_tokens, lookup }
     }
 

@@ -2,8 +2,10 @@
 //! would migrate slots back and forth.
 
 use piccolo_ring::placement::{ALGORITHM, Candidate, Placement};
+use piccolo_ring::teams::{TeamRules, Teams};
+use piccolo_ring::workers::Workers;
 use piccolo_schema::ids::{NodeId, Slot};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a failure means.
 const HINT: &str = "The placement has changed. A node of this build and one of an older build \
@@ -107,6 +109,35 @@ fn tables_and_digests_are_those_of_every_other_build() {
         .collect();
     assert_eq!(ALGORITHM, 1, "{HINT}");
     assert!(placed == GOLDEN, "{HINT}\nThe values of this build: {placed:#018x?}");
+}
+
+/// As [`GOLDEN`], with the teams that members without claims get.
+const GOLDEN_WITH_TEAMS: &[(u64, usize, u64)] = &[
+    (0x33f5_fa4d_42fd_2325, 1, 0x2a5c_d7d6_8fab_94ab),
+    (0x82de_848a_662c_a334, 378, 0xc132_211a_bd99_af68),
+    (0x9258_52d9_3882_2513, 212, 0xc349_14cc_2fb7_9f1a),
+    (0x94c2_147b_e9cb_1118, 309, 0x9240_0f59_5966_183e),
+    (0xcd74_226a_9c8b_7d20, 3888, 0x60c1_cff4_e586_bb5d),
+    (0xb395_d59b_b848_5b47, 934, 0x5fd3_7ad0_dac0_c7ba),
+    (0x8d8f_a0e5_e209_2f78, 904, 0x25ca_0a0e_f5f0_5855),
+    (0xe702_e8a0_6165_72b9, 926, 0xab97_9d06_0686_2eac),
+    (0xf0ca_c70c_8d8a_e8cf, 1554, 0xba9c_b971_0a86_bc51),
+];
+
+#[test]
+fn tables_and_digests_with_teams_are_those_of_every_other_build() {
+    let with_teams = |case: &Case| {
+        let (ring, workers) = (place(case), Workers::new());
+        let members = ring.candidates();
+        let holders = members.iter().filter(|it| it.weight > 0);
+        let zones = holders.map(|it| &it.zone).collect::<BTreeSet<_>>().len();
+        let rules = TeamRules::new(members, case.replicas, zones, &workers);
+        let teams = rules.assign(&Vec::from_iter(members), &[], &Teams::new());
+        let placement = Placement::with_teams(members, case.replicas, &workers, &teams);
+        (table_digest(&placement), placement.ranges().len(), placement.digest())
+    };
+    let placed: Vec<_> = cases().iter().map(with_teams).collect();
+    assert!(placed == GOLDEN_WITH_TEAMS, "{HINT}\nThe values of this build: {placed:#018x?}");
 }
 
 /// The first ranges of one table in readable form, so that a change can be inspected.
