@@ -34,6 +34,7 @@ mod state;
 mod status;
 mod takeover;
 mod tick;
+mod turn;
 mod users;
 mod view;
 mod wal_replay;

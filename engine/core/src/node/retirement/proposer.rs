@@ -7,17 +7,16 @@ use piccolo_gossip::{Member, NodeReport};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
+use super::is_absent;
 use super::replacements::Replacements;
-use super::{is_absent, is_older};
 use crate::node::NodeState;
+use crate::node::turn::Turn;
 use crate::quorum::{Tie, is_quorum};
 use crate::users::{MemberRecord, RecordChange, Stage, StoredSettings};
 
 /// How long the reports must show that the slots need no absent member. They lag behind a failure
 /// by less than this.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(2);
-/// How long a node leaves a change to each node before it.
-const TURN: Duration = Duration::from_secs(1);
 
 /// This node's part in changing the records of members.
 #[derive(Debug, Default)]
@@ -29,9 +28,7 @@ pub(in crate::node) struct RetirementProposer {
     /// The absent members that only an older release has kept from retiring. They pile up, and must
     /// not outvote the live members once the last old node has died.
     once_unneeded: BTreeSet<NodeId>,
-    /// The changes that are due, and since when.
-    due: Vec<RecordChange>,
-    due_since: Moment,
+    turn: Turn<RecordChange>,
     replacements: Replacements,
 }
 
@@ -75,19 +72,7 @@ impl RetirementProposer {
         now: Moment,
     ) -> Vec<RecordChange> {
         let due = self.wanted_changes(state, table, now);
-        if self.due != due {
-            (self.due, self.due_since) = (due, now);
-        }
-        if self.due.is_empty() || !state.counts_toward_majority(state.gossip.me()) {
-            return Vec::new();
-        }
-        let earlier = state.members().take_while(|it| it.id != state.me());
-        let proposes = |it: &&Member| {
-            state.counts_toward_majority(it) && state.has_recent_reply(it.id) && !is_older(it)
-        };
-        let is_own_turn =
-            now.since(self.due_since) >= TURN * earlier.filter(proposes).count() as u32;
-        if is_own_turn { self.due.clone() } else { Vec::new() }
+        self.turn.wait(due, state, now)
     }
 
     fn wanted_changes(
