@@ -149,6 +149,8 @@ pub struct Gossip {
     locator: Locator,
     locator_request: LocatorRequest,
     locator_conflict: Option<LocatorConflict>,
+    /// A member before 0.7.0 would make the cluster give up its teams, and copy most of its data.
+    requires_teams: bool,
     cluster_names: ClusterNames,
     /// `None` unless the caller has set them: this node then compares none, as older releases do.
     passwords: Option<Passwords>,
@@ -250,6 +252,7 @@ impl Gossip {
             locator: Locator::default(),
             locator_request: LocatorRequest::exactly(Locator::plain()),
             locator_conflict: None,
+            requires_teams: false,
             cluster_names: ClusterNames::default(),
             passwords: None,
             refused: None,

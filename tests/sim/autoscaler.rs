@@ -51,6 +51,7 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "power cuts of all nodes",
     "logins of deleted users",
     "changes of the setting",
+    "stores with teams",
     "changes tried at isolated nodes",
 ];
 
@@ -69,6 +70,8 @@ struct Setup {
     /// The step before which the first user is created, if any.
     first_user_step: Option<usize>,
     has_settings: bool,
+    /// The step before which the store switches to teams, if any.
+    first_team_step: Option<usize>,
     /// Most machines depart in this way.
     usual_departure: Departure,
     /// Machines return once this many are absent.
@@ -98,6 +101,7 @@ impl Setup {
             steps: pick(&[5, 6, 7]),
             first_user_step: [None, Some(0), Some(3)][pick(&[0, 0, 1, 1, 1, 2])],
             has_settings: pick(&[0, 1, 1]) == 1,
+            first_team_step: (!is_cache && seed % 2 == 1).then_some(seed as usize / 2 % 3),
             usual_departure: Departure::ALL[pick(&[0, 0, 1, 2, 4, 4])],
             absent_count_min: pick(&[1, 2, 3, 3, 4]),
         }

@@ -54,6 +54,9 @@ pub struct MemberDetails {
     /// It has been retired for so long that lists and metrics omit it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hidden: bool,
+    /// The number of its team, if the cluster uses teams and it is on the ring.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team: Option<u32>,
 }
 
 /// One entry of `GET /v1/cluster/members`. Releases up to 0.6.0 report no details.

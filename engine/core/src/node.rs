@@ -33,6 +33,7 @@ mod slowness;
 mod state;
 mod status;
 mod takeover;
+mod teams;
 mod tick;
 mod turn;
 mod users;
@@ -175,6 +176,7 @@ pub struct Node {
     hot_slots: hot_slots::HotSlots,
     leaders: leaders::Leaders,
     workers: workers::WorkerState,
+    teams: teams::TeamState,
     slow_disks: member_disks::SlowDisks,
     /// The TCP and UDP connectivity to each peer.
     links: Links,
@@ -245,6 +247,7 @@ impl Node {
             hot_slots: hot_slots::HotSlots::default(),
             leaders: leaders::Leaders::default(),
             workers: workers::WorkerState::default(),
+            teams: teams::TeamState::default(),
             slow_disks: member_disks::SlowDisks::default(),
             links: Links::default(),
             wal_replay_announcements: WalReplayAnnouncements::default(),

@@ -8,6 +8,9 @@ use piccolo_schema::features::{CACHE, has};
 /// A cache node adds this to the versions that it supports.
 const CACHE_OFFSET: u16 = 1000;
 
+/// The version that a node before 0.7.0 is told to upgrade to, if the cluster uses teams.
+pub(crate) const VERSION_WITH_TEAMS: u16 = 3;
+
 /// The versions that a node with these features advertises in gossip.
 pub(crate) fn advertised((oldest, newest): (u16, u16), features: u64) -> (u16, u16) {
     let offset = if has(features, CACHE) { CACHE_OFFSET } else { 0 };
@@ -22,6 +25,9 @@ pub(crate) fn describe_refusal(theirs: (u16, u16), ours: (u16, u16)) -> String {
             .into(),
         (false, true) => "this node was started with --cache, but the cluster is not a cache: \
                           remove that flag, or create a new cluster in which every node has it"
+            .into(),
+        _ if theirs.0 == VERSION_WITH_TEAMS => "the cluster places replicas by teams, which need \
+            release 0.7.0: remove --compatible-with, or run `piccolo config set placement ring`"
             .into(),
         _ => format!(
             "the members support protocol versions {} to {}, this node {} to {}: upgrade one \

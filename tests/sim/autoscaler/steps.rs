@@ -1,8 +1,10 @@
 //! What the autoscaler and the cloud do. The cluster settles between two steps, so at most one
 //! machine's data is lost at a time.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use piccolo_ring::teams::Teams;
 use piccolo_schema::ids::Slot;
 use piccolo_wal::SyncPolicy;
 use rand::seq::SliceRandom;
@@ -55,6 +57,9 @@ impl Group {
         self.administrator.changes_setting = self.setup.has_settings;
         for step in 0..self.setup.steps {
             self.administrator.changes_users |= self.setup.first_user_step == Some(step);
+            if self.setup.first_team_step == Some(step) {
+                self.switch_to_teams()?;
+            }
             self.run_up_to(2 * SECOND);
             self.run_step()?;
             self.settle(SECOND)?;
@@ -82,8 +87,44 @@ impl Group {
             self.cut_power_and_restart(self.members.clone());
             self.settle(SECOND)?;
         }
+        if self.setup.first_team_step.is_some() {
+            self.check_teams_are_stable()?;
+        }
         (self.administrator.changes_users, self.administrator.changes_setting) = (true, true);
         self.check_service()
+    }
+
+    /// The next step begins while the slots still migrate.
+    fn switch_to_teams(&mut self) -> Progress {
+        let users = self.world.instance(self.members[0]).shared[0].users();
+        users.settings.change("placement", Some("teams")).map_err(|why| why.to_string())?;
+        self.findings.count("stores with teams", 1);
+        self.wait_for("no teams", Duration::ZERO, |it| {
+            it.teams_of_members().contains(&Teams::new()).then(|| "a member has none".into())
+        })
+    }
+
+    fn teams_of_members(&self) -> BTreeSet<Teams> {
+        let instances =
+            self.members.iter().filter_map(|it| self.world.hosts[*it].instance.as_ref());
+        instances.map(|it| it.node.target().placement.teams().clone()).collect()
+    }
+
+    /// Fewer than six nodes merge no teams, and seven need at most two merges.
+    fn check_teams_are_stable(&mut self) -> Progress {
+        let may_merge = self.members.len() >= 6;
+        let span = if may_merge { 22 * self.setup.down_grace } else { 3 * SECOND };
+        for _ in 0..if may_merge { 3 } else { 1 } {
+            let before = self.teams_of_members();
+            self.run(span);
+            self.settle(Duration::ZERO)?;
+            let is_complete = before.first().is_some_and(|it| it.len() == self.members.len());
+            if before.len() == 1 && is_complete && self.teams_of_members() == before {
+                return Ok(());
+            }
+            self.findings.count("merges of teams", 1);
+        }
+        Err(format!("unstable teams: {:?}", self.teams_of_members()))
     }
 
     fn run_step(&mut self) -> Progress {

@@ -310,6 +310,9 @@ macro_rules! settings_table {
     /// Seconds after which lists and metrics omit a retired member
     "hide-retired-after": no_flag().by_default("86400").stored(Integer(0, i64::MAX))
         .always_stored();
+    /// Whether nodes share their slots with all others, or in teams
+    "placement": no_flag().by_default("ring").stored(Choice(&["ring", "teams"])).always_stored()
+        .not_backed_up();
     /// Refuse the writes of clients
     "read-only": no_flag().by_default("no").stored(Choice(&["yes", "no"])).always_stored()
         .not_backed_up();

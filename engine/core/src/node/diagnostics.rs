@@ -48,7 +48,10 @@ impl Node {
                 hidden: retirement.is_hidden,
                 ..MemberDetails::default()
             },
-            None => self.service.changes.details(&self.state, member),
+            None => MemberDetails {
+                team: self.state.target.placement.teams().get(&member.name).copied(),
+                ..self.service.changes.details(&self.state, member)
+            },
         };
         let all = self.members().map(|member| (&member.name, details(member)));
         let special = all.filter(|(_, it)| *it != MemberDetails::default());
@@ -178,6 +181,12 @@ impl Node {
     /// Why `local-reads` has no effect although it is on at this node, and what to change.
     pub fn local_reads_obstacle(&self) -> Option<String> {
         super::local_reads::obstacle(&self.state)
+    }
+
+    /// Why the cluster uses no teams although the setting `placement` asks for them.
+    #[doc(hidden)]
+    pub fn teams_obstacle(&self) -> Option<String> {
+        self.teams.obstacle()
     }
 
     /// What the cluster lacks, by the reports of the live members.

@@ -11,7 +11,7 @@ use super::users::member_view;
 use super::{Node, NodeAction};
 use crate::register::{Table, Voters};
 use crate::shard::storable::{HIDE_RETIRED_AFTER, REPLICAS, names, parse_replicas};
-use crate::users::{SharedUsers, StoredSettings};
+use crate::users::{SettingsChange, SharedUsers, StoredSettings};
 
 /// The stored settings, and what the node has last told them and read from them.
 #[derive(Debug)]
@@ -77,15 +77,21 @@ impl Node {
         let replicas = stored.unwrap_or(settings.own_replicas);
         self.state.gossip.set_copies(now, replicas);
         self.state.adopt_member_records(&table, &mut self.outputs);
+        self.teams.adopt(&self.state, &table, &mut self.outputs);
     }
 
-    /// Proposes the retirements, returns and replacements that are due.
-    pub(super) fn propose_member_records(&mut self, now: Moment) {
-        if let Some(settings) = self.settings.as_ref().filter(|_| self.are_users_connected()) {
-            let changes =
-                self.retirement_proposer.take_due_changes(&self.state, &settings.table, now);
-            settings.shared.settings.change_member_records(changes, now);
-        }
+    /// Proposes the retirements, returns and replacements that are due, or else new teams.
+    pub(super) fn propose_changes_of_members(&mut self, now: Moment) {
+        let Some(settings) = self.settings.as_ref().filter(|_| self.are_users_connected()) else {
+            return;
+        };
+        let records = self.retirement_proposer.take_due_changes(&self.state, &settings.table, now);
+        let teams = self.teams.take_due_change(&self.state, &settings.table, now);
+        let records = (!records.is_empty()).then_some(SettingsChange::Record(records));
+        settings
+            .shared
+            .settings
+            .propose_for_node(records.or(teams.map(SettingsChange::Teams)), now);
     }
 
     fn settings_voters(&self, now: Moment) -> Voters {

@@ -70,7 +70,7 @@ impl Node {
         self.retirement_proposer.observe(&self.state, now);
         self.update_user_voters(now);
         self.update_settings(now);
-        self.propose_member_records(now);
+        self.propose_changes_of_members(now);
         self.state.gossip.set_reachable_until(self.peer_reachability_deadlines(now));
         self.allow_takeovers(now);
         let unstored_peers = self.unstored_peers(&members);
@@ -136,6 +136,13 @@ impl Node {
         let (candidates, replicas) = (&ring_members.candidates, ring_members.replication_factor);
         ring_members.workers =
             self.workers.update(&self.state, &mut self.outputs, candidates, replicas);
+        ring_members.teams =
+            self.teams.update(&self.state, (candidates, replicas, &ring_members.workers), now);
+        // With no more nodes than replicas, each holds every slot, so teams only choose leaders.
+        self.state.gossip.require_teams(ring_members.teams.len() > replicas);
+        if let Some(settings) = &self.settings {
+            settings.shared.settings.forbid_teams(!self.teams.older_members.is_empty());
+        }
         let vetoes = self.workers.veto_ends_at.is_some();
         self.update_own_report(|own| own.vetoes_workers = vetoes);
         let was_settled = self.state.target.settled;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use piccolo_admin_api::settings::{ChangeStatus, SettingStatus, SettingsReply};
 use piccolo_schema::time::Moment;
 
-use super::{AnyTable, Assignment, RecordChange, SettingsChange, StoredSettings, UserTable, lock};
+use super::{AnyTable, Assignment, SettingsChange, StoredSettings, UserTable, lock};
 use crate::register::{Origin, Replica, Table, Version, Voters};
 use crate::shard::Setting;
 use crate::shard::compared::Codes;
@@ -19,7 +19,7 @@ use crate::shard::storable::{self, ShardSettings};
 /// How many changes from the admin port a node remembers, finished or not.
 const ADMIN_CHANGES_MAX: usize = 64;
 
-/// The client id for changes of the members' records. No client or admin change has it.
+/// The client id for changes of the members' records and teams. No client or admin change has it.
 const RECORDS_CLIENT_ID: u64 = u64::MAX;
 /// How long such a change may wait. After that, its reasons may no longer hold.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -61,6 +61,8 @@ struct State {
     has_old_member: bool,
     /// A member that would ignore `read-only` runs, or may return.
     forbids_read_only: bool,
+    /// The same for teams.
+    forbids_teams: bool,
     /// The version that each shard has applied.
     applied: Vec<Version>,
     /// Each has its assignment until a shard has proposed that.
@@ -81,11 +83,13 @@ impl Default for SharedSettings {
             is_cache: false,
             has_old_member: false,
             forbids_read_only: false,
+            forbids_teams: false,
             applied: Vec::new(),
             admin_changes: VecDeque::new(),
             of_shards: None,
             codes: Codes::default(),
-            of_node: [(storable::READ_ONLY, "no".to_owned())].into(),
+            of_node: [(storable::READ_ONLY, "no".into()), (storable::PLACEMENT, "ring".into())]
+                .into(),
         };
         Self { is_active: false.into(), generation: 0.into(), state: state.into() }
     }
@@ -143,7 +147,23 @@ impl SharedSettings {
                     .into(),
             );
         }
+        if assignment.name == storable::PLACEMENT && assignment.value.as_deref() == Some("teams") {
+            let state = lock(&self.state);
+            if state.is_cache {
+                return Err("a cache has one replica, so it needs no teams".into());
+            } else if state.forbids_teams {
+                return Err(
+                    "a member would ignore teams: upgrade every member to 0.7.0 or later, \
+                            and remove an older --compatible-with"
+                        .into(),
+                );
+            }
+        }
         Ok(assignment)
+    }
+
+    pub(crate) fn forbid_teams(&self, are_forbidden: bool) {
+        lock(&self.state).forbids_teams = are_forbidden;
     }
 
     pub(crate) fn connect(&self, is_cache: bool) {
@@ -161,17 +181,20 @@ impl SharedSettings {
         });
     }
 
-    /// Proposes `changes`, unless earlier ones are unfinished. The outcome is of no use: the caller
+    /// Proposes `change`, unless an earlier one is unfinished. The outcome is of no use: the caller
     /// reads the table, and repeats what is still due.
-    pub(crate) fn change_member_records(&self, changes: Vec<RecordChange>, now: Moment) {
-        if changes.is_empty() && !self.is_active() {
+    pub(crate) fn propose_for_node(&self, change: Option<SettingsChange>, now: Moment) {
+        if change.is_none() && !self.is_active() {
             return;
         }
         self.with_replica(|replica| {
             let has_finished = replica.take_outcome(RECORDS_CLIENT_ID).is_some();
-            if !changes.is_empty() && !has_finished && !replica.has_change_of(RECORDS_CLIENT_ID) {
-                let origin = Origin::unaudited(RECORDS_CLIENT_ID, now + RECORDS_TIMEOUT);
-                replica.propose(SettingsChange::Record(changes), origin);
+            if let Some(change) = change
+                && !has_finished
+                && !replica.has_change_of(RECORDS_CLIENT_ID)
+            {
+                replica
+                    .propose(change, Origin::unaudited(RECORDS_CLIENT_ID, now + RECORDS_TIMEOUT));
             }
         });
     }

@@ -3,17 +3,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use piccolo_ring::teams::Teams;
+
 use super::member_record::{MemberRecord, RecordChange, Stage, key_of, member_in};
 use crate::register::table::parse_number;
 use crate::register::{Errors, LeasePolicy, MergePolicy, Outcome, Value, Version, VoterPolicy};
 use crate::shard::protocol::direct::Direct;
-use crate::shard::storable::READ_ONLY;
+use crate::shard::storable::{PLACEMENT, READ_ONLY};
 
 const UNKNOWN_ERROR: &str = "UNKNOWN too few members have stored the change of settings, which may \
     still take effect: see `piccolo status`";
 
-/// The settings by name, and the [records of members](MemberRecord). Entries of a later version are
-/// kept, although this one ignores them.
+/// The name of the entry with the members' teams. No setting has a colon.
+const TEAMS_KEY: &str = "teams:";
+
+/// The settings by name, the [records of members](MemberRecord), and the members' teams. Entries of
+/// a later version are kept, although this one ignores them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoredSettings(BTreeMap<String, Entry>);
 
@@ -29,6 +34,14 @@ struct Entry {
 pub(crate) enum SettingsChange {
     Assign(Vec<Assignment>),
     Record(Vec<RecordChange>),
+    Teams(TeamsChange),
+}
+
+/// Replaces the teams, unless they have changed since the proposer has read them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct TeamsChange {
+    read_at_millis: u64,
+    teams: Teams,
 }
 
 /// A change of one setting.
@@ -91,6 +104,33 @@ impl StoredSettings {
             }
             entry.value = (record != MemberRecord::default()).then(|| record.to_string());
             entry.changed_at_millis = now_millis.max(entry.changed_at_millis.saturating_add(1));
+        }
+    }
+
+    /// Whether the setting `placement` is `teams`.
+    pub(crate) fn wants_teams(&self) -> bool {
+        self.value(PLACEMENT) == Some("teams")
+    }
+
+    /// The teams that were last stored, from words such as `db1:2`.
+    pub(crate) fn teams(&self) -> Teams {
+        let seat = |word: &str| {
+            let (name, team) = word.rsplit_once(':')?;
+            Some((name.to_owned(), team.parse().ok()?))
+        };
+        self.value(TEAMS_KEY).unwrap_or_default().split(' ').filter_map(seat).collect()
+    }
+
+    /// The change that replaces the teams of this table.
+    pub(crate) fn teams_change(&self, teams: Teams) -> TeamsChange {
+        TeamsChange { read_at_millis: self.changed_at_millis(TEAMS_KEY), teams }
+    }
+
+    fn store_teams(&mut self, change: &TeamsChange, now_millis: u64) {
+        if self.changed_at_millis(TEAMS_KEY) == change.read_at_millis {
+            let words = change.teams.iter().map(|(name, team)| format!("{name}:{team}"));
+            let value = Some(words.collect::<Vec<_>>().join(" ")).filter(|it| !it.is_empty());
+            self.assign(&Assignment { name: TEAMS_KEY, value, made_at_millis: None }, now_millis);
         }
     }
 
@@ -176,6 +216,7 @@ impl Value for StoredSettings {
                     self.record(change, version.counter);
                 }
             }
+            SettingsChange::Teams(change) => self.store_teams(change, version.counter),
         }
         Ok(None)
     }

@@ -27,6 +27,7 @@ mod slot_map;
 mod slow_nodes;
 mod status;
 mod subscribers;
+mod teams;
 mod workers;
 
 use std::ops::Range;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
 use piccolo_ring::placement::{Candidate, Placement};
+use piccolo_ring::teams::Teams;
 use piccolo_ring::workers::Workers;
 use piccolo_ring::zones::zone_limit;
 use piccolo_schema::features::ADMISSION;
@@ -121,6 +122,8 @@ pub(super) struct RingMembers {
     pub(super) candidates: Vec<Candidate>,
     /// The workers by which replicas are placed.
     pub(super) workers: Workers,
+    /// Empty unless replicas are placed by teams.
+    pub(super) teams: Teams,
     /// Members that are stopping, or have stopped, for a restart. In a cache, also inactive nodes.
     restarting: BTreeSet<NodeId>,
     /// The replication factor: the highest that any of the members requests.
@@ -132,8 +135,12 @@ pub(super) struct RingMembers {
 impl RingMembers {
     /// Computes the placement, without restarting members.
     pub(super) fn placement(&self) -> Placement {
-        let placement =
-            Placement::on_workers(&self.candidates, self.replication_factor, &self.workers);
+        let placement = Placement::with_teams(
+            &self.candidates,
+            self.replication_factor,
+            &self.workers,
+            &self.teams,
+        );
         let placement =
             self.zone_limit.map(|it| placement.with_zone_limit(it)).unwrap_or(placement);
         if self.restarting.is_empty() { placement } else { placement.without(&self.restarting) }
@@ -143,6 +150,7 @@ impl RingMembers {
     fn has_same_layout(&self, other: &Self) -> bool {
         self.replication_factor == other.replication_factor
             && self.zone_limit == other.zone_limit
+            && self.teams == other.teams
             && self.layout().eq(other.layout())
     }
 

@@ -45,6 +45,27 @@ fn stored_records_of_members_open() {
 }
 
 #[test]
+fn stored_teams_open() {
+    let bytes = include_bytes!("../../../../../../tests/data/settings-1-teams");
+    let table = Table::<StoredSettings>::decode(bytes, &Table::default()).unwrap();
+    let teams = [("10.0.0.1:7380", 2), ("a=b", 1), ("db1", 1)];
+    assert_eq!(table.teams(), teams.map(|(name, team)| (name.to_owned(), team)).into());
+    assert!(table.wants_teams());
+}
+
+#[test]
+fn of_two_racing_changes_of_the_teams_only_the_first_counts() {
+    let mut cluster = Cluster::of_settings(3, 0);
+    let teams = |name: &str| [(name.to_owned(), 1)].into();
+    for (at, name) in [(0, "db1"), (1, "db2")] {
+        let change = StoredSettings::default().teams_change(teams(name));
+        assert_eq!(cluster.change(at, SettingsChange::Teams(change)), Ok(None));
+    }
+    cluster.run(SECOND);
+    assert!(all_store(&cluster, "teams:", "db1:1"));
+}
+
+#[test]
 fn a_record_changes_only_if_the_proposer_has_read_its_latest_value() {
     let mut cluster = Cluster::of_settings(3, 0);
     let change = |stage| {

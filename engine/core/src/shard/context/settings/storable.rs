@@ -10,6 +10,7 @@ use crate::users::Assignment;
 
 pub(crate) const EVENTS: &str = "notify-keyspace-events";
 pub(crate) const HIDE_RETIRED_AFTER: &str = "hide-retired-after";
+pub(crate) const PLACEMENT: &str = "placement";
 pub(crate) const READ_ONLY: &str = "read-only";
 pub(crate) const REPLICAS: &str = "replicas";
 

@@ -10,7 +10,7 @@ use crate::directives::{self, Change, Definition, Effect, RunningConfig, TABLE};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
-use crate::shard::context::settings::storable::{HIDE_RETIRED_AFTER, READ_ONLY};
+use crate::shard::context::settings::storable::{HIDE_RETIRED_AFTER, PLACEMENT, READ_ONLY};
 
 const NO_WAL_ERROR: &str =
     "persistence cannot be turned on at run time: restart the server with this setting";
@@ -133,6 +133,7 @@ pub(super) fn running_config(context: &Context) -> Option<RunningConfig> {
     // These are no directives, and the data directory keeps them.
     changed.remove(READ_ONLY);
     changed.remove(HIDE_RETIRED_AFTER);
+    changed.remove(PLACEMENT);
     // `piccolo config set` stores a setting without CONFIG SET.
     changed.retain(|name, _| {
         users.shared.settings.stored(name).is_some() || redis.changed_names().contains(name)

@@ -1,0 +1,138 @@
+//! Assigns the members on the ring to [teams](piccolo_ring::teams), has the cluster store the
+//! result, and merges incomplete teams. `docs/internals/teams.md` explains the design.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use piccolo_gossip::{Member, State};
+use piccolo_ring::placement::Candidate;
+use piccolo_ring::teams::{TeamRules, Teams, team_name};
+use piccolo_ring::workers::Workers;
+use piccolo_schema::features::{RELEASE_0_7, has};
+use piccolo_schema::time::Moment;
+
+use super::turn::Turn;
+use super::{NodeAction, NodeState, Outputs};
+use crate::simulation::Path;
+use crate::users::{StoredSettings, TeamsChange};
+
+/// A merge copies a node's data, so it waits for this many grace periods without a fault or a
+/// migration. A new node may fill the vacancy meanwhile.
+const MERGE_AFTER_GRACE_PERIODS: u32 = 20;
+const MERGE_AFTER_MAX: Duration = Duration::from_mins(10);
+
+/// This node's part in assigning teams.
+#[derive(Debug, Default)]
+pub(super) struct TeamState {
+    /// The setting `placement` is `teams`.
+    is_wanted: bool,
+    /// The teams in the settings table.
+    stored: Teams,
+    /// The teams that should replace those.
+    due: Option<Teams>,
+    /// When a member was last absent, or a slot was migrating.
+    changing_at: Moment,
+    turn: Turn<TeamsChange>,
+    /// The members that keep the cluster from using teams.
+    pub(super) older_members: Vec<String>,
+}
+
+impl TeamState {
+    /// Takes the teams of a new settings table, and logs a change of this node's team.
+    pub(super) fn adopt(&mut self, state: &NodeState, table: &StoredSettings, log: &mut Outputs) {
+        let (before, name) =
+            (std::mem::replace(&mut self.stored, table.teams()), &state.gossip.me().name);
+        if let Some(team) = self.stored.get(name).filter(|it| before.get(name) != Some(it)) {
+            log.push(NodeAction::Say(format!("{name} is in {}", team_name(*team))));
+        }
+        // A single node may have stored the setting before it became a cache.
+        (self.is_wanted, self.due) = (table.wants_teams() && !state.is_cache(), None);
+    }
+
+    /// Why the setting `placement` has no effect, if it has none.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let name = self.older_members.first().filter(|_| self.is_wanted)?;
+        Some(format!("teams are not used until {name} has the features of 0.7.0"))
+    }
+
+    /// Returns the teams by which to place replicas on these candidates; none for the plain ring.
+    pub(super) fn update(
+        &mut self,
+        state: &NodeState,
+        (candidates, replicas, workers): (&[Candidate], usize, &Workers),
+        now: Moment,
+    ) -> Teams {
+        let is_on_ring =
+            |it: &Member| candidates.binary_search_by(|of| of.name.cmp(&it.name)).is_ok();
+        let older = state
+            .members()
+            .filter(|it| !has(it.features, RELEASE_0_7) && (it.state.is_live() || is_on_ring(it)));
+        self.older_members = older.map(|it| it.name.clone()).collect();
+        if !self.is_wanted || !self.older_members.is_empty() {
+            self.due = (!self.is_wanted && !self.stored.is_empty()).then(Teams::new);
+            self.changing_at = now;
+            return Teams::new();
+        }
+        let holders =
+            state.slot_holders(now).filter(|it| it.said != State::Joining || is_on_ring(it));
+        let zones = holders.map(|it| &it.zone).collect::<BTreeSet<_>>().len();
+        let rules = TeamRules::new(candidates, replicas, zones, workers);
+        let is_dead = |it: &&Candidate| {
+            state.gossip.member(it.id).is_some_and(|member| member.state == State::Dead)
+        };
+        let present: Vec<_> = candidates.iter().filter(|it| !is_dead(it)).collect();
+        // These get their places back if they return before others have taken them.
+        let may_return = |it: &&Member| {
+            (it.state == State::Dead || !is_on_ring(it))
+                && (it.state != State::Left || it.has_stopped())
+                && self.stored.contains_key(&it.name)
+        };
+        let absent: Vec<_> = state.members().filter(may_return).map(candidate).collect();
+        let mut teams = rules.assign(&present, &Vec::from_iter(&absent), &self.stored);
+
+        let is_stored = present.iter().all(|it| teams.get(&it.name) == self.stored.get(&it.name));
+        if !is_stored || !is_at_rest(state, now) {
+            self.changing_at = now;
+        }
+        let merge_after = MERGE_AFTER_MAX.min(state.config.down_grace * MERGE_AFTER_GRACE_PERIODS);
+        self.due = if !is_stored {
+            Some(teams.clone())
+        } else if now.since(self.changing_at) >= merge_after
+            && let Some((member, team)) = rules.next_merge(&present, &teams)
+        {
+            let mut merged = teams.clone();
+            merged.insert(member.name.clone(), team);
+            Some(rules.assign(&present, &Vec::from_iter(&absent), &merged))
+        } else {
+            None
+        };
+        teams.retain(|name, _| candidates.binary_search_by(|it| it.name.cmp(name)).is_ok());
+        teams
+    }
+
+    /// The change for this node to propose now. Until the ring has settled, the members that have
+    /// no stored team may still change theirs.
+    pub(super) fn take_due_change(
+        &mut self,
+        state: &NodeState,
+        table: &StoredSettings,
+        now: Moment,
+    ) -> Option<TeamsChange> {
+        let due = self.due.clone().filter(|_| state.target.settled);
+        let due = Vec::from_iter(due.map(|teams| table.teams_change(teams)));
+        self.turn.wait(due, state, now).pop().inspect(|_| Path::TeamsChange.count())
+    }
+}
+
+/// Whether every member that can hold slots serves, and no slot has to migrate.
+fn is_at_rest(state: &NodeState, now: Moment) -> bool {
+    state.target.settled
+        && !state.is_rebalancing_paused()
+        && state.slot_holders(now).all(|it| it.state == State::Alive)
+        && state.live_reports().all(|it| it.left == 0 && it.short == 0 && it.refused_slots == 0)
+}
+
+fn candidate(member: &Member) -> Candidate {
+    let Member { name, id, zone, weight, .. } = member;
+    Candidate { name: name.clone(), id: *id, zone: zone.clone(), weight: *weight }
+}

@@ -1,0 +1,233 @@
+//! Placement by teams. `sim autoscaler` mixes the same with faults.
+
+use std::collections::BTreeSet;
+
+use piccolo_ring::placement::Placement;
+use piccolo_ring::teams::Teams;
+use piccolo_schema::features::RELEASE_0_7;
+use piccolo_sim::cluster::StartMode;
+use piccolo_sim::for_seeds;
+use piccolo_sim::reply::Value;
+
+use super::read_only::{call, call_until};
+use super::*;
+
+const HOSTS: usize = 12;
+const GRACE: Duration = Duration::from_secs(2);
+/// Longer than a merge waits.
+const LONG: Duration = Duration::from_mins(1);
+
+fn hosts(seed: u64, has_disks: bool) -> World {
+    let mut world = World::with_replicas(seed, &[1; HOSTS], 3);
+    for host in 0..HOSTS {
+        world.hosts[host].down_grace = GRACE;
+        if has_disks {
+            world.give_drive(host, Persistence::Keys, SyncPolicy::Always);
+        }
+    }
+    world.checkers.allow_slow_replies = true;
+    world
+}
+
+/// Starts the first hosts, and switches to teams while clients write.
+fn start_with_teams(world: &mut World, nodes: usize) {
+    start_all(world, nodes);
+    world.settle(LONG);
+    world.add_busy_clients(2, &[0], 10);
+    set_placement(world, "teams");
+    settle(world);
+    world.drain_clients();
+    assert!(world.history.errors.is_empty(), "{}", world.describe());
+}
+
+fn set_placement(world: &mut World, value: &str) {
+    let command = format!("CONFIG SET placement {value}");
+    call_until(world, 0, &command, |reply| matches!(reply, Value::Status(_)));
+}
+
+/// Returns the placement, on which all nodes must agree.
+fn settle(world: &mut World) -> Placement {
+    world.run(4 * SECOND);
+    world.settle(LONG);
+    let all =
+        world.running().into_iter().map(|it| world.instance(it).node.target().placement.clone());
+    let all: Vec<_> = all.collect();
+    assert!(all.iter().all(|it| it.digest() == all[0].digest()), "{}", world.describe());
+    all[0].clone()
+}
+
+fn teams(world: &mut World) -> Teams {
+    settle(world).teams().clone()
+}
+
+fn team_sizes(world: &mut World) -> Vec<usize> {
+    let teams = teams(world);
+    let size = |team: &u32| teams.values().filter(|it| *it == team).count();
+    let mut sizes: Vec<_> = teams.values().collect::<BTreeSet<_>>().into_iter().map(size).collect();
+    sizes.sort_unstable();
+    sizes
+}
+
+/// The number of different sets of owners.
+fn owner_sets(world: &mut World) -> usize {
+    let placement = settle(world);
+    let sets = placement.ranges().map(|(_, owners)| BTreeSet::from_iter(owners));
+    sets.collect::<BTreeSet<_>>().len()
+}
+
+fn join(world: &mut World, host: usize) {
+    world.start(host, &StartMode::Join(world.running()));
+}
+
+fn leave(world: &mut World, host: usize) {
+    world.leave(host);
+    world.drain(&[host]);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn twelve_nodes_switch_to_teams_and_back_without_an_error() {
+    for_seeds("twelve_nodes_switch_to_teams_and_back_without_an_error", SEEDS, |seed| {
+        let world = &mut hosts(seed, false);
+        if seed % 2 == 1 {
+            world.hosts.iter_mut().for_each(|it| it.zone = format!("zone-{}", it.index / 4));
+        }
+        start_with_teams(world, HOSTS);
+        assert_eq!(owner_sets(world), 4);
+        settle_and_assert_ok(world);
+
+        // Members of different teams share no slot.
+        let teams = teams(world);
+        let other = (2..HOSTS).find(|it| teams[&format!("node-{it}")] != teams["node-1"]);
+        world.kill(1);
+        world.kill(other.expect("there are four teams"));
+        world.run(SECOND);
+        world.run_until("all is served", 10 * SECOND, |world| !world.served_by().contains(&None));
+        world.run(10 * SECOND);
+        set_placement(world, "ring");
+        assert!(settle(world).teams().is_empty() && owner_sets(world) > 20);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn restarts_and_an_outage_change_no_team() {
+    for_seeds("restarts_and_an_outage_change_no_team", SEEDS, |seed| {
+        let has_disks = seed % 2 == 0;
+        let world = &mut hosts(seed, has_disks);
+        // By their names alone, the nodes would form other teams.
+        world.hosts.iter_mut().for_each(|it| it.name = format!("n{}", it.index * 5 % 12));
+        world.hosts.iter_mut().for_each(|it| it.down_grace = 30 * SECOND);
+        start_with_teams(world, 3);
+        for host in 3..7 {
+            join(world, host);
+            settle(world);
+        }
+        let before = teams(world);
+        for host in [1, 6] {
+            world.terminate(host);
+            world.drain(&[host]);
+            join(world, host);
+            assert_eq!(teams(world), before);
+        }
+        if has_disks {
+            (0..7).for_each(|host| world.kill(host));
+            world.checkers.forget_leaders();
+            (0..7).for_each(|host| world.start(host, &StartMode::Join((0..7).collect())));
+            assert_eq!(teams(world), before);
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_new_node_replaces_a_dead_one_before_the_grace_period_ends() {
+    for_seeds("a_new_node_replaces_a_dead_one_before_the_grace_period_ends", SEEDS, |seed| {
+        let world = &mut hosts(seed, seed % 2 == 0);
+        world.hosts.iter_mut().for_each(|it| it.down_grace = 10 * LONG);
+        start_with_teams(world, 6);
+        let mut expected = teams(world);
+        world.kill(1);
+        world.run_until("it is dead", LONG, |world| status_at(world, 0).1.contains("is dead"));
+        join(world, 6);
+        let team = expected.remove("node-1").expect("it has a team");
+        expected.insert("node-6".into(), team);
+        assert_eq!(teams(world), expected);
+
+        join(world, 1);
+        expected.insert("node-1".into(), 3);
+        assert_eq!(teams(world), expected);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn nodes_that_join_together_or_during_a_partition_complete_teams() {
+    for_seeds("nodes_that_join_together_or_during_a_partition_complete_teams", 0..4, |seed| {
+        let world = &mut hosts(seed, seed % 2 == 0);
+        start_with_teams(world, 5);
+        world.network.cuts.extend((1..HOSTS).flat_map(|it| [(0, it), (it, 0)]));
+        for host in 5..9 {
+            world.start(host, &StartMode::Join(vec![1, 2]));
+            let span = world.time.random_micros(0..=3_000_000);
+            world.run(span);
+        }
+        world.network.heal();
+        world.run(20 * SECOND);
+        assert_eq!((team_sizes(world), owner_sets(world)), (vec![3; 3], 3));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn incomplete_teams_merge_only_at_rest_and_then_stay() {
+    for_seeds("incomplete_teams_merge_only_at_rest_and_then_stay", SEEDS, |seed| {
+        let world = &mut hosts(seed, seed % 2 == 0);
+        start_with_teams(world, 9);
+        [1, 4, 7].into_iter().for_each(|host| leave(world, host));
+        world.instance(0).node.pause_rebalancing(true);
+        world.run(LONG);
+        assert_eq!(team_sizes(world), [2; 3]);
+        world.instance(0).node.pause_rebalancing(false);
+        world.run(2 * LONG);
+        assert_eq!((team_sizes(world), owner_sets(world)), (vec![3; 2], 2));
+        world.log_lines.clear();
+        world.run(LONG);
+        assert!(world.running().into_iter().all(|host| !world.has_logged(host, "is in team-")));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn teams_keep_apart_the_nodes_of_one_worker() {
+    for_seeds("teams_keep_apart_the_nodes_of_one_worker", SEEDS, |seed| {
+        let world = &mut hosts(seed, false);
+        world.hosts.iter_mut().for_each(|it| it.worker = Some(["a", "b", "c"][it.index / 2 % 3]));
+        start_with_teams(world, 4);
+        (4..6).for_each(|host| join(world, host));
+        assert_eq!((team_sizes(world), owner_sets(world)), (vec![3; 2], 2));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_older_node_prevents_teams_but_cannot_undo_them() {
+    for_seeds("an_older_node_prevents_teams_but_cannot_undo_them", SEEDS, |seed| {
+        let world = &mut hosts(seed, false);
+        world.hosts[3].unknown_features = RELEASE_0_7;
+        world.hosts[5].unknown_features = RELEASE_0_7;
+        start_with_teams(world, 3);
+        join(world, 3);
+        assert_eq!(teams(world), Teams::new());
+        assert!(world.instance(0).node.teams_obstacle().is_some_and(|it| it.contains("node-3")));
+        let refusal = call(world, 0, "CONFIG SET placement teams");
+        assert!(matches!(refusal, Value::Error(it) if it.contains("would ignore teams")));
+
+        leave(world, 3);
+        join(world, 4);
+        assert_eq!(team_sizes(world), [1, 3]);
+        join(world, 5);
+        world.run(5 * SECOND);
+        assert!(world.instance(0).node.members().all(|it| it.name != "node-5"));
+    });
+}
