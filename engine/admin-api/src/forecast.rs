@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub const SPREADING_ADVICE: &str =
     "raise --max-memory, or spread the keys (docs/operations/spreading.md)";
 
-/// The reply of `GET /v1/cluster/forecast`: the cluster after some members have left.
+/// The reply of `GET /v1/cluster/forecast`: the cluster after a leave or a change of `placement`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LeaveForecast {
@@ -21,6 +21,12 @@ pub struct LeaveForecast {
     pub refused_because: Option<String>,
     /// What the cluster would lose, although the leave is allowed.
     pub warnings: Vec<String>,
+    /// The share of all replicas that would be copied to other nodes, rounded up.
+    #[serde(default)]
+    pub copied_percent: u32,
+    /// An estimate of their size.
+    #[serde(default)]
+    pub copied_bytes: u64,
 }
 
 /// The memory of a node before and after a leave.

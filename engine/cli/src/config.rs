@@ -4,6 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use piccolo_admin_api::forecast::LeaveForecast;
 use piccolo_admin_api::settings::{
     ChangeStatus, Row, SettingStatus, SettingsReply, config_row, row,
 };
@@ -17,8 +18,8 @@ use piccolo_text::plural::{abridged, names_phrase};
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
 use super::nodes::Nodes;
-use super::output::Table;
-use super::{QueryFlags, http};
+use super::output::{Table, bytes};
+use super::{QueryFlags, http, terminal};
 
 const PATH: &str = "/v1/cluster/settings";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -39,6 +40,9 @@ pub struct ConfigFlags {
     /// Its value, as for that flag or for CONFIG SET: max-memory 1g is 2^30, maxmemory 1g is 10^9
     #[arg(allow_negative_numbers = true)]
     value: Vec<String>,
+    /// Skip the confirmation prompt, which appears on a terminal if a new placement copies data
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     ask: QueryFlags,
 }
@@ -100,11 +104,16 @@ impl ConfigError {
 ///
 /// If an argument is wrong, a request or the change fails, or the output cannot be written.
 pub fn run(flags: &ConfigFlags, out: &mut dyn Write) -> Result<(), ConfigError> {
-    let ConfigFlags { action, name, value, ask: QueryFlags { admin, output } } = flags;
+    let ConfigFlags { action, name, value, ask: QueryFlags { admin, output }, .. } = flags;
     let value = (!value.is_empty()).then(|| value.join(" "));
     let value = name.as_ref().zip(value.as_ref()).map(|(name, value)| config_value(name, value));
     let value = value.transpose()?;
     let name = name.as_deref().map(|it| flag_row(it).and_then(Row::stored_name).unwrap_or(it));
+    match (action, name, value.as_deref()) {
+        (Action::Set, Some("placement"), Some(value)) => confirm_placement(flags, value, out)?,
+        (Action::Unset, Some("placement"), None) => confirm_placement(flags, "ring", out)?,
+        _ => {}
+    }
     let encoded = [name, value.as_deref()].map(|it| Some(http::percent_encoded(it?.as_bytes())));
     let SettingsReply { mut settings, .. } = match (action, encoded) {
         (Action::Get, [_, None]) => http::fetch(admin, PATH)?,
@@ -138,6 +147,29 @@ pub fn run(flags: &ConfigFlags, out: &mut dyn Write) -> Result<(), ConfigError> 
         print_stderr(&format!("warning: {TWO_REPLICAS_WARNING}\n"));
     }
     Ok(output.write(out, &settings, |out| draw(&settings, out))?)
+}
+
+/// Shows what the placement would copy, and asks on a terminal whether to go on.
+fn confirm_placement(
+    flags: &ConfigFlags,
+    value: &str,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    let value = http::percent_encoded(value.to_ascii_lowercase().as_bytes());
+    let path = format!("/v1/cluster/forecast?placement={value}");
+    let forecast: LeaveForecast = http::fetch(&flags.ask.admin, &path)?;
+    if forecast.copied_percent == 0 {
+        return Ok(());
+    }
+    let (percent, size) = (forecast.copied_percent, bytes(forecast.copied_bytes));
+    print_stderr(&format!("this placement copies {percent} % of the replicas, about {size}\n"));
+    if let Some(warning) = &forecast.refused_because {
+        print_stderr(&format!("warning: {}\n", escaped(warning)));
+    }
+    if !flags.yes && terminal::is_interactive(flags.ask.output) {
+        terminal::confirm("Change the placement?", &mut std::io::stdin().lock(), out)?;
+    }
+    Ok(())
 }
 
 fn flag_row(name: &str) -> Option<&'static Row> {

@@ -39,6 +39,7 @@ pub(super) struct Forecast<'a> {
 struct Node<'a> {
     member: &'a MemberStatus,
     worker: Option<String>,
+    team: Option<u32>,
     /// The default until the member has reported.
     health: NodeHealth,
     /// The estimated size of the replicas that the target placement gives it.
@@ -76,7 +77,8 @@ impl<'a> Forecast<'a> {
         let node = |member: &'a MemberStatus| {
             let health = reports.get(&member.name).copied().cloned().unwrap_or_default();
             let worker = diagnostics.workers.get(&member.name).cloned();
-            Node { member, worker, health, assigned: Size::default(), error_bytes: 0 }
+            let team = diagnostics.member_details.get(&member.name).and_then(|it| it.team);
+            Node { member, worker, team, health, assigned: Size::default(), error_bytes: 0 }
         };
         let mut nodes: Vec<_> = running().map(node).collect();
         let indexes: BTreeMap<_, _> = running().map(|it| &it.name).zip(0_usize..).collect();

@@ -19,7 +19,7 @@ const NO_CLUSTER_MESSAGE: &str = "this node is in no cluster yet, and holds no d
 pub(super) const CANNOT_CANCEL_MESSAGE: &str =
     "is stopping, or has left already: start it again once it exits";
 
-/// Replies with the forecast for a leave of the members in `?leave=`.
+/// Replies with the forecast for a leave of the members in `?leave=`, with any `?placement=`.
 pub(super) fn forecast(query: Option<&str>, status: &Status, diagnostics: &Diagnostics) -> Reply {
     let mut names = Vec::new();
     for encoded in query::parameter_values(query, "leave") {
@@ -30,11 +30,18 @@ pub(super) fn forecast(query: Option<&str>, status: &Status, diagnostics: &Diagn
         };
         names.push(member.name.clone());
     }
+    let forecast = Forecast::of(status, diagnostics);
+    let forecast = match query::parameter_values(query, "placement").next() {
+        None => forecast.after_leave(&names),
+        Some("ring") => forecast.after_change(&names, false),
+        Some("teams") => forecast.after_change(&names, true),
+        Some(_) => return problem(StatusCode::BAD_REQUEST, "placement must be ring or teams"),
+    };
     match lone_node_refusal(&status.name, status) {
         Some(reason) if status.cluster.is_none() || names.contains(&status.name) => {
             problem(StatusCode::CONFLICT, &reason)
         }
-        _ => json(StatusCode::OK, &Forecast::of(status, diagnostics).after_leave(&names)),
+        _ => json(StatusCode::OK, &forecast),
     }
 }
 

@@ -109,6 +109,30 @@ fn the_forecast_equals_the_memory_after_the_leave_with_any_zones_and_weights() {
 }
 
 #[test]
+fn a_switch_to_teams_copies_nothing_on_three_nodes_and_most_replicas_on_twelve() {
+    let copied = |zones, has_teams| {
+        let status = cluster(zones, 100);
+        let forecast = Forecast::of(&status, &Diagnostics::default()).after_change(&[], has_teams);
+        (forecast.copied_percent, forecast.copied_bytes.div_ceil(3 * PERCENT))
+    };
+    assert_eq!([copied("---", true), copied("------------", false)], [(0, 0); 2]);
+    let (percent, bytes) = copied("------------", true);
+    assert!((70..80).contains(&percent) && bytes == u64::from(percent), "{percent} {bytes}");
+}
+
+#[test]
+fn the_forecast_of_a_leave_keeps_the_teams() {
+    let (status, mut diagnostics) = (cluster("---------", 10), Diagnostics::default());
+    for (member, team) in status.members.iter().zip([1, 2, 3].into_iter().cycle()) {
+        diagnostics.member_details.entry(member.name.clone()).or_default().team = Some(team);
+    }
+    let names = ["n2", "n5", "n8"].map(String::from);
+    let nodes = Forecast::of(&status, &diagnostics).after_leave(&names).nodes;
+    let bytes: Vec<_> = nodes.iter().map(|it| it.memory_after_bytes).collect();
+    assert!(bytes[0] != bytes[1] && bytes[..4] == bytes[2..], "{bytes:?}");
+}
+
+#[test]
 fn nodes_that_are_leaving_or_dead_offer_no_room() {
     let mut status = cluster("-----", 100);
     assert!(!is_refused(&status, "n0") && is_refused(&status, "n0 n1"));
