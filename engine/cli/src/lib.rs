@@ -39,6 +39,7 @@ pub mod ring;
 #[doc(hidden)]
 pub mod staged_file;
 pub mod status;
+mod teams;
 mod temporary;
 pub mod terminal;
 mod tls;

@@ -8,7 +8,7 @@ use piccolo_admin_api::status::MemberStatus;
 use super::error::CliError;
 use super::nodes::Nodes;
 use super::output::Table;
-use super::{QueryFlags, http};
+use super::{QueryFlags, http, teams};
 
 /// Queries a node and prints the result.
 ///
@@ -32,6 +32,8 @@ pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
             member.id.clone(),
         ]);
     }
+    let teams = members.iter().map(|member| member.details.team.map(teams::name));
+    table.optional_column("TEAM", teams.collect());
     flags.output.write(out, &members, |out| table.write(out))
 }
 

@@ -52,6 +52,17 @@ impl Table {
         self.rows.push(cells.into_iter().map(shown).collect());
     }
 
+    /// Adds a last column with a cell for each row, unless all its cells are empty.
+    pub(super) fn optional_column(&mut self, head: &str, cells: Vec<Option<String>>) {
+        if cells.iter().any(Option::is_some) {
+            let cells = cells.into_iter().map(|cell| cell.unwrap_or_else(|| "-".into()));
+            for (row, cell) in self.rows.iter_mut().zip([head.to_owned()].into_iter().chain(cells))
+            {
+                row.push(cell);
+            }
+        }
+    }
+
     /// Writes the header and the rows, with two spaces between cells.
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         let columns = self.rows.first().map_or(0, Vec::len);

@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::error::CliError;
 use super::nodes::Nodes;
 use super::output::Table;
-use super::{QueryFlags, http, terminal};
+use super::{QueryFlags, http, teams, terminal};
 
 pub use picture::{Picture, letter};
 
@@ -58,6 +58,8 @@ struct NodeShare {
     slots_led: u32,
     /// Keys in the slots that it leads; `None` if it does not respond.
     keys: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    team: Option<u32>,
 }
 
 /// Queries a node and draws the ring.
@@ -115,6 +117,7 @@ fn compute_node_shares(
         slots_desired: desired.get(member.name.as_str()).copied().unwrap_or(0),
         slots_led: led.get(member.name.as_str()).copied().unwrap_or(0),
         keys: keys(member),
+        team: details.team,
     };
     members.iter().map(share).collect()
 }
@@ -155,6 +158,7 @@ fn draw(
             node.keys.map_or_else(String::new, |keys| keys.to_string()),
         ]);
     }
+    table.optional_column("TEAM", view.nodes.iter().map(|it| it.team.map(teams::name)).collect());
     table.write(out)?;
     let Some(home) = &view.home else { return Ok(()) };
     writeln!(out, "\nleaders are {}", escaped(&home.to_string()))

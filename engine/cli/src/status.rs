@@ -24,7 +24,7 @@ use super::error::CliError;
 use super::moves::describe_progress;
 use super::output::{Table, bytes};
 use super::overview::ClusterOverview;
-use super::{QueryFlags, http};
+use super::{QueryFlags, http, teams};
 
 /// How often `--wait` asks for the status.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -165,6 +165,9 @@ fn draw(
         writeln!(out, "cache    {nodes}, with one replica of each key")?;
     } else if cluster.cluster.is_some() {
         writeln!(out, "replicas {} configured", cluster.copies)?;
+    }
+    if let Some(text) = teams::describe(&overview.members, cluster.copies as usize, lists_all) {
+        writeln!(out, "teams    {}", escaped(&text))?;
     }
     if let Some(survival) = &overview.survival {
         writeln!(out, "survives a node's loss: {}", escaped(&survival.node.text))?;

@@ -130,6 +130,7 @@ interface MemberStatus {
   stopping?: boolean;
   retired?: boolean;
   replaced?: boolean;
+  team?: number;
   client: string;
   admin: string;
   zone: string;

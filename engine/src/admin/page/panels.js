@@ -195,10 +195,10 @@ function drawMembers({ cluster, members, present, next }, chosen, listsAll) {
 }
 
 /** @type {(member: MemberStatus, chosen: string | null) => Child[]} */
-function nameCell({ name, client, zone }, chosen) {
+function nameCell({ name, client, zone, team }, chosen) {
   const swatch = html("span", { class: "swatch", style: `background: ${colourOf(name)}` });
   const choice = { class: "member", "data-choose": name, "aria-pressed": name === chosen };
-  const where = html("span", { class: "soft" }, ` ${client} ${zone}`);
+  const where = html("span", { class: "soft" }, ` ${client} ${zone}${team ? ` team-${team}` : ""}`);
   return [html("button", choice, swatch, name), where];
 }
 

@@ -1,0 +1,78 @@
+//! How the commands show teams, and what `piccolo status` advises about them.
+
+use std::collections::BTreeMap;
+
+use piccolo_admin_api::changes::DetailedMember;
+use piccolo_text::plural::{count_phrase, join_names};
+
+pub(super) fn name(team: u32) -> String {
+    format!("team-{team}")
+}
+
+/// Which joins would complete a team, and which leaves keep the others complete. `None` without
+/// teams, and unless `is_always_shown` if all are complete.
+pub(super) fn describe(
+    members: &[DetailedMember],
+    replicas: usize,
+    is_always_shown: bool,
+) -> Option<String> {
+    let mut rosters = BTreeMap::<u32, Vec<String>>::new();
+    for member in members {
+        if let Some(team) = member.details.team {
+            rosters.entry(team).or_default().push(member.status.name.clone());
+        }
+    }
+    let mut teams: Vec<_> = rosters.into_iter().collect();
+    teams.sort_by_key(|(_, names)| replicas.saturating_sub(names.len()));
+    let (complete, all) =
+        (teams.partition_point(|(_, names)| names.len() >= replicas), teams.len());
+    let mut text = format!("{complete} of {all} complete");
+    match teams.get(complete) {
+        Some((team, names)) => {
+            let nodes = count_phrase(replicas - names.len(), "more node", "more nodes");
+            text += &format!("; {nodes} would complete {}", name(*team));
+        }
+        None if !is_always_shown => return None,
+        None => {}
+    }
+    let (emptiest, names) = teams.last()?;
+    let staying = teams.iter().map(|(_, names)| names.len()).sum::<usize>() - names.len();
+    if staying >= replicas {
+        text += &format!("; to scale in, let {} leave ({})", name(*emptiest), join_names(names));
+    }
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_admin_api::changes::MemberDetails;
+
+    use super::*;
+
+    /// Each digit is the team of a member.
+    fn advice(teams: &str, is_always_shown: bool) -> Option<String> {
+        let member = |(team, name): (char, char)| {
+            let status = serde_json::json!({
+                "name": name, "id": "", "state": "alive", "client": "", "peer": "", "admin": "",
+                "shards": 1, "weight": 1, "zone": "", "generation": 1, "incarnation": 1,
+            });
+            let details = MemberDetails { team: team.to_digit(10), ..MemberDetails::default() };
+            DetailedMember { status: serde_json::from_value(status).unwrap(), details }
+        };
+        describe(&Vec::from_iter(teams.chars().zip('a'..='z').map(member)), 3, is_always_shown)
+    }
+
+    #[test]
+    fn the_fullest_team_should_grow_and_the_emptiest_leave() {
+        assert_eq!(
+            advice("122333-", false).unwrap(),
+            "1 of 3 complete; 1 more node would complete team-2; to scale in, let team-1 leave (a)"
+        );
+        assert_eq!(
+            advice("111222", true).unwrap(),
+            "2 of 2 complete; to scale in, let team-2 leave (d, e and f)"
+        );
+        assert_eq!(advice("111", true).unwrap(), "1 of 1 complete");
+        assert_eq!([advice("111222", false), advice("---", true)], [None, None]);
+    }
+}
