@@ -23,7 +23,7 @@ use piccolo_schema::time::Moment;
 use super::{
     LeasePolicy, MergePolicy, Presence, Table, Value, Version, Vote, VoterId, VoterPolicy, Voters,
 };
-use crate::lease_grants::LEASE;
+use crate::lease_grants::{LEASE, is_large_cluster};
 use message::{Message, Progress};
 use proposer::Proposer;
 pub(crate) use proposer::{LARGE_CHANGES_MAX, Origin, Outcome};
@@ -81,6 +81,8 @@ pub(crate) struct Replica<V: Value> {
     awaits_members: bool,
     /// Until this time, the first lease needs an answer from every live voter.
     awaits_all_voters_until: Moment,
+    /// Answers have arrived that [`Self::confirmed_until`] does not reflect yet.
+    is_renewal_due: bool,
     peers: BTreeMap<NodeId, Peer>,
     proposer: Proposer<V>,
     reconfiguration: Reconfiguration,
@@ -220,12 +222,13 @@ impl<V: Value> Replica<V> {
     /// Handles a peer's request, and returns the answer; `None` if the request is malformed.
     pub(crate) fn on_request(&mut self, request: &Args<'_>, now: Moment) -> Option<Vec<u8>> {
         let request = Message::decode(request)?;
+        let before = self.table.version();
         self.merge(&request);
         let (theirs, ours) = (request.progress.version, self.table.version());
         if let Some(peer) = self.peers.get_mut(&request.from).filter(|_| theirs > ours) {
             peer.next_poll_at = now;
         }
-        self.renew_lease(now);
+        self.renew_lease_in_this_turn(before, now);
         let table = if theirs < ours { self.table.encoded() } else { &[] };
         // This node may decide without an instance that it does not know, so it gives that no vote.
         // Nor does it vote for a retired one, which may not know of that.
@@ -243,6 +246,7 @@ impl<V: Value> Replica<V> {
     /// Handles the answer to a request that was sent at `sent_at`.
     pub(crate) fn on_answer(&mut self, answer: &Args<'_>, sent_at: Moment, now: Moment) {
         let Some(answer) = Message::decode(answer) else { return };
+        let before = self.table.version();
         self.merge(&answer);
         let Some(peer) = self.peers.get_mut(&answer.from) else { return self.renew_lease(now) };
         if answer.progress.version <= self.table.version() {
@@ -253,7 +257,18 @@ impl<V: Value> Replica<V> {
             peer.next_poll_at = peer.next_poll_at.min(now + DURABILITY_POLL_INTERVAL);
         }
         self.accept_delegated_lease(&answer, sent_at);
-        self.renew_lease(now);
+        self.renew_lease_in_this_turn(before, now);
+    }
+
+    /// A renewal visits all voters, so a large cluster leaves it to [`Self::advance`] instead of
+    /// repeating it for each message. With the table that it had `before`, a lease can only grow.
+    fn renew_lease_in_this_turn(&mut self, before: Version, now: Moment) {
+        let has_lease = self.confirmed_until > now && self.table.is_replicated();
+        if is_large_cluster(self.peers.len()) && has_lease && self.table.version() == before {
+            self.is_renewal_due = true;
+        } else {
+            self.renew_lease(now);
+        }
     }
 
     /// Takes over the ballot, the table and the progress in a message.
@@ -287,6 +302,7 @@ impl<V: Value> Replica<V> {
     }
 
     fn renew_lease(&mut self, now: Moment) {
+        self.is_renewal_due = false;
         self.track_unknown_voters(now);
         let is_starting = self.awaits_members || self.voters.awaits_leader;
         self.confirmed_until = if is_starting || self.awaits_first_answers(now) {

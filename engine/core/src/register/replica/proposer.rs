@@ -234,6 +234,9 @@ impl<V: Value> Replica<V> {
 
     /// Takes all steps that the time and the answers so far allow.
     pub(crate) fn advance(&mut self, now: Now) {
+        if self.is_renewal_due {
+            self.renew_lease(now.moment);
+        }
         self.proposer.expire(now.moment);
         let may_propose = self.confirmed_until > now.moment
             && !self.voters.has_old_member
