@@ -1,9 +1,11 @@
 //! Opening, retrying and closing links.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_gossip::State;
 use piccolo_ring::group::Lane;
 use piccolo_schema::features::{PACKED_BATCHES, RELEASE_0_6, RENAMES, has};
 use piccolo_schema::ids::NodeId;
@@ -23,6 +25,9 @@ use crate::shard::transport::ConnectionId;
 
 /// Delay between two attempts to open a link.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+
+/// The same for a dead member of a large cluster, of which hundreds may refuse connections at once.
+const DEAD_PEER_RECONNECT_DELAY: Duration = Duration::from_secs(2);
 
 /// Time limit for an outbound link to get its welcome, and for an inbound link's handshake.
 pub(super) const LINK_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,13 +64,17 @@ impl Peers {
         self.tick_relayed_links(context);
         self.check_reachability(context);
         let mut overdue = Vec::new();
+        let dead = context.members.nodes.iter().filter(|it| it.state == State::Dead);
+        let dead: BTreeSet<NodeId> = dead.filter(|_| self.are_many()).map(|it| it.id).collect();
         for index in 0..self.nodes.len() {
             let (node, address) = (self.nodes[index].id, self.nodes[index].address);
+            let delay =
+                if dead.contains(&node) { DEAD_PEER_RECONNECT_DELAY } else { RECONNECT_DELAY };
             for lane in LANES {
                 let end = self.nodes[index].link_state(lane);
                 match end.connection_id {
-                    None if end.retry_at <= now && !end.is_lazy => {
-                        end.retry_at = now + RECONNECT_DELAY;
+                    None if end.attempted_at.is_none_or(|at| at + delay <= now) && !end.is_lazy => {
+                        end.attempted_at = Some(now);
                         self.connect(context, node, address, lane);
                     }
                     Some(connection_id) if !end.is_open || end.is_lazy => {
@@ -247,7 +256,7 @@ impl Peers {
         if let Some(peer) = self.nodes.find_mut(link.node) {
             let end = peer.link_state(link.lane);
             *end = OutboundLinkState {
-                retry_at: end.retry_at,
+                attempted_at: end.attempted_at,
                 failing_for: end.failing_for,
                 unanswered_since: end.unanswered_since_after_close(),
                 ..OutboundLinkState::default()

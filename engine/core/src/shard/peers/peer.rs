@@ -71,8 +71,8 @@ pub(crate) struct OutboundLinkState {
     pub(super) is_lazy: bool,
     /// The outgoing requests and messages, not yet encoded into the link's outbox.
     pub(crate) batch: Batch,
-    /// The earliest time of the next connection attempt.
-    pub(super) retry_at: Moment,
+    /// When the last attempt to connect began.
+    pub(super) attempted_at: Option<Moment>,
     /// The TCP handshake is complete; the link is `is_open` once the peer has answered the hello.
     pub(super) is_tcp_connected: bool,
     /// Time spent in failed TCP connection attempts since the link was last open.
