@@ -115,8 +115,10 @@ impl Links {
     ) {
         self.observe_own_shards(now, shards);
         let over_tcp = tcp_links_by_peer(now, shards);
-        let digest_ttl =
-            DIGEST_LIVENESS_TTL + DIGEST_LIVENESS_TTL_PER_PEER * state.members.peers.len() as u32;
+        // In a large cluster, every second digest may go to a partner.
+        let rounds =
+            state.members.peers.len() as u32 * if state.is_in_large_cluster() { 2 } else { 1 };
+        let digest_ttl = DIGEST_LIVENESS_TTL + DIGEST_LIVENESS_TTL_PER_PEER * rounds;
         let before = std::mem::take(&mut self.peers);
         for member in state.gossip.members().filter(|_| !state.has_left) {
             if !state.heartbeats.contains(member.id) {

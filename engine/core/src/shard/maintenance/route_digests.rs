@@ -1,9 +1,13 @@
 //! Anti-entropy for routes: a shard sends its route digests to each peer in turn, and the peer
 //! answers with the routes that differ.
+//!
+//! The digests also show whether an idle link works. So a shard that shares slots with few of many
+//! peers sends every second digest to one of those.
 
 use std::time::Duration;
 
 use piccolo_ring::group::Lane;
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::link::ROUTE_RANGES;
 use piccolo_schema::time::Moment;
 
@@ -28,6 +32,8 @@ pub(super) struct RouteDigestSender {
     last_sent: Moment,
     /// The index of that peer.
     peer_index: usize,
+    /// The same among the peers that share a slot with this shard.
+    partner_index: usize,
     round: u64,
     /// The XOR of the digests in the last round.
     last_digest: u64,
@@ -35,7 +41,7 @@ pub(super) struct RouteDigestSender {
 
 impl RouteDigestSender {
     pub(super) fn new(now: Moment) -> Self {
-        Self { last_sent: now, peer_index: 0, round: 0, last_digest: 0 }
+        Self { last_sent: now, peer_index: 0, partner_index: 0, round: 0, last_digest: 0 }
     }
 
     /// If it is time, sends the digests to the next peer, and removes expired fences and
@@ -57,10 +63,25 @@ impl RouteDigestSender {
         } else if has_changed {
             return;
         }
-        self.peer_index = (self.peer_index + 1).checked_rem(env.peers.ids().len()).unwrap_or(0);
-        let node = env.peers.ids().nth(self.peer_index);
+        let node = self.next_receiver(env);
         if let Some(link) = node.and_then(|node| env.peers.outbound_batch(node, Lane::Ordinary)) {
             link.set_route_digests(*slots.routes.digests());
+        }
+    }
+
+    fn next_receiver(&mut self, env: &ShardEnv) -> Option<NodeId> {
+        let advance = |index: &mut usize, count| {
+            *index = (*index + 1).checked_rem(count).unwrap_or(0);
+            *index
+        };
+        // Only a large cluster lists them.
+        let partners =
+            || env.context.report.slot_sharers.iter().filter(|it| **it != env.context.me);
+        let (partner_count, peer_count) = (partners().count(), env.peers.ids().len());
+        if (1..=peer_count / 2).contains(&partner_count) && self.round % 2 == 1 {
+            partners().nth(advance(&mut self.partner_index, partner_count)).copied()
+        } else {
+            env.peers.ids().nth(advance(&mut self.peer_index, peer_count))
         }
     }
 }
