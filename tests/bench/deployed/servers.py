@@ -49,9 +49,8 @@ class Deployment:
         return len(json.loads(body).get("slow_nodes", []))
 
     def led_percent(self) -> float:
-        """The largest share of its replicas that any node leads."""
-        metrics = (node.metrics() for node in self.nodes)
-        return max(100 * one["piccolo_slots_led"] / one["piccolo_slots_held"] for one in metrics)
+        """The largest share of all slots that any node leads."""
+        return 100 * max(node.metrics()["piccolo_slots_led"] for node in self.nodes) / 16384
 
 
 @contextlib.contextmanager

@@ -25,7 +25,7 @@ class WarmUp:
                 break
         self._has_gathered = percent >= GATHERED_PERCENT_MIN
         seconds = time.monotonic() - began
-        result = f"after {seconds:.0f} s, a node leads {percent:.0f} % of its slots"
+        result = f"after {seconds:.0f} s, a node leads {percent:.0f} % of the slots"
         print(f"warm-up of {self._title}: {result}", file=sys.stderr)
 
     def is_undone(self) -> bool:
