@@ -107,6 +107,8 @@ pub struct Network {
     pub large_packet_cuts: BTreeSet<(usize, usize)>,
     /// The bytes that nodes have sent to each other so far, by UDP and TCP.
     pub peer_bytes: usize,
+    /// The attempts so far to open a connection, by the host that should accept it.
+    pub attempts_to_connect: BTreeMap<usize, u64>,
     /// If set, records what nodes write to each other, by connection and receiving end.
     pub capture: Option<BTreeMap<(u64, usize), Vec<u8>>>,
     connections: BTreeMap<u64, Connection>,
@@ -128,6 +130,7 @@ impl Network {
             link_loss: BTreeMap::new(),
             large_packet_cuts: BTreeSet::new(),
             peer_bytes: 0,
+            attempts_to_connect: BTreeMap::new(),
             capture: None,
             connections,
             last_id: 0,
@@ -198,6 +201,7 @@ impl Network {
     /// Begins to open a connection to a host.
     pub fn open(&mut self, time: &mut Timeline, opener: End, host: usize) -> u64 {
         self.last_id += 1;
+        *self.attempts_to_connect.entry(host).or_default() += 1;
         let delay =
             time.random_micros(self.conditions.delay_micros.0..=self.conditions.delay_micros.1);
         let at = time.now + delay;

@@ -113,3 +113,45 @@ fn restarted_voters_respect_their_earlier_long_grants() {
         assert_eq!(leased_by(&mut world, &others), ALL);
     });
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_dead_member_is_dialed_only_every_two_seconds() {
+    for_seeds("a_dead_member_is_dialed_only_every_two_seconds", 0..1, |seed| {
+        let mut world = hosts(seed);
+        world.hosts.iter_mut().for_each(|host| host.down_grace = 600 * SECOND);
+        grow(&mut world);
+        world.kill(1);
+        world.run(15 * SECOND);
+        world.network.attempts_to_connect.clear();
+        world.run(10 * SECOND);
+        let per_peer = world.network.attempts_to_connect[&1] / (NODES as u64 - 1);
+        assert!((4..=10).contains(&per_peer), "{per_peer} attempts for at most two links");
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_idle_node_soon_notices_that_tcp_to_a_teammate_is_down() {
+    for_seeds("an_idle_node_soon_notices_that_tcp_to_a_teammate_is_down", 0..1, |seed| {
+        let mut world = hosts(seed);
+        grow(&mut world);
+        read_only::call(&mut world, 0, "CONFIG SET placement teams");
+        world.run(4 * SECOND);
+        settle_and_assert_ok(&mut world);
+        world.run(10 * SECOND);
+        let teams = world.instance(0).node.target().placement.teams().clone();
+        let team_of = |host: usize| teams[&format!("node-{host}")];
+        let teammate = |host| (host + 1..NODES).find(|it| team_of(*it) == team_of(host));
+        let pairs: Vec<_> = (0..NODES).filter_map(|it| Some((it, teammate(it)?))).collect();
+        world.network.tcp_cuts.extend(pairs.iter().flat_map(|&(a, b)| [(a, b), (b, a)]));
+        let began = world.time.now;
+        for &(host, _) in &pairs {
+            world.run_until("the link is down", 30 * SECOND, |world| {
+                has_warned(world, host, "is down for TCP")
+            });
+        }
+        let elapsed = world.time.now.since(began);
+        assert!(elapsed < 14 * SECOND, "{elapsed:?}");
+    });
+}

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_command::acl::{RuleDefaults, file};
-use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parser};
+use piccolo_resp::{Args, Span};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use rand::rngs::SmallRng;
@@ -249,8 +249,7 @@ impl<V: Value> Cluster<V> {
             return;
         }
         let (replica, mut spans) = (&mut self.replicas[to], Vec::new());
-        Parser::new(Limits::default()).next(&packet.bytes, 0, &mut spans).unwrap();
-        let args = Args::new(&packet.bytes, &spans);
+        let args = parse(&packet.bytes, &mut spans);
         if packet.is_answer {
             replica.on_answer(&args, packet.request_sent_at, self.now);
         } else {
@@ -303,4 +302,9 @@ impl<V: Value> Cluster<V> {
         });
         outcome.expect("every change gets a reply")
     }
+}
+
+pub(super) fn parse<'a>(bytes: &'a [u8], spans: &'a mut Vec<Span>) -> Args<'a> {
+    Parser::new(Limits::default()).next(bytes, 0, spans).unwrap();
+    Args::new(bytes, spans)
 }

@@ -1,6 +1,10 @@
 //! Leases in a large cluster. Node 0 is their source.
 
+use piccolo_schema::time::{Now, UnixMillis};
+
+use super::cluster::parse;
 use super::{Cluster, SECOND, set_user};
+use crate::lease_grants::LEASE;
 use crate::register::Presence;
 
 const COUNT: usize = 18;
@@ -55,4 +59,18 @@ fn a_member_that_the_source_cannot_reach_serves_and_becomes_a_voter() {
     cluster.run(3 * SECOND);
     assert!(cluster.serves(COUNT, "u"));
     assert_eq!(cluster.disks[5].config.as_ref().unwrap().current.len(), COUNT + 1);
+}
+
+#[test]
+fn the_source_renews_its_lease_once_for_all_answers_of_a_turn() {
+    let mut cluster = large_cluster(COUNT);
+    let (before, now) = (cluster.replicas[0].confirmed_until, cluster.now + SECOND / 4);
+    for (to, request) in cluster.replicas[0].take_requests(now, |_| true) {
+        let peer = cluster.replicas.iter_mut().find(|it| it.voters.me == to).unwrap();
+        let answer = peer.on_request(&parse(&request, &mut Vec::new()), now).unwrap();
+        cluster.replicas[0].on_answer(&parse(&answer, &mut Vec::new()), now, now);
+    }
+    assert_eq!(cluster.replicas[0].confirmed_until, before);
+    cluster.replicas[0].advance(Now { moment: now, wall: UnixMillis(0) });
+    assert_eq!(cluster.replicas[0].confirmed_until, now + LEASE);
 }
