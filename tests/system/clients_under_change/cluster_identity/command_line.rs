@@ -59,7 +59,7 @@ fn a_timeout_beside_another_cluster_names_the_own_node_and_ends_no_recording() {
     cluster.nodes[2].kill();
     let _other = replace_with_other_cluster(&mut cluster.nodes[0], "identity-timeout", &[]);
     recorder.wait_for_output(&format!("({first} belongs to another cluster"));
-    recorder.wait_for_output(&format!("timed out waiting for {own} after 2 s"));
+    recorder.wait_for_output(&format!("timed out waiting for the source {own} after 2 s"));
     recorder.signal("TERM");
     recorder.wait(HANG_TIMEOUT);
     assert!(!recorder.printed().contains("and start again"), "{}", recorder.printed());
