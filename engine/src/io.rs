@@ -46,6 +46,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use piccolo_core::node::{Node, NodeConfig, Persistence};
+use piccolo_core::shard::PlacementMode;
 use piccolo_core::shard::SharedCounters;
 use piccolo_gossip::{Config as GossipConfig, Gossip, Keys, Me, Start as GossipStart};
 use piccolo_schema::features;
@@ -267,6 +268,8 @@ impl Startup {
         node.compare_credentials(shard_counters[0].users().clone());
         if config.is_standalone() {
             node.set_standalone();
+        } else if config.given.placement.unwrap_or_default() == PlacementMode::Teams {
+            node.create_cluster_with_teams();
         }
         if let Some(worker) = config.given.worker {
             node.set_worker(worker);

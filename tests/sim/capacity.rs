@@ -55,6 +55,7 @@ impl FullCluster {
                 world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);
             }
         }
+        world.hosts[0].creates_teams = seed % 4 == 2;
         start_all(&mut world, members);
         world.settle(60 * SECOND);
         let has_three_zones = zones[..members].contains(&"c");

@@ -97,6 +97,8 @@ pub struct Host {
     pub leader_placement: LeaderPlacement,
     /// The value of `--local-reads`.
     pub has_local_reads: bool,
+    /// `--placement teams`.
+    pub creates_teams: bool,
     /// The `--notify-keyspace-events` of its next process.
     pub event_classes: &'static str,
     /// The `--atomicity` of its next process.
@@ -138,6 +140,7 @@ impl Host {
             locator_request: None,
             leader_placement: LeaderPlacement::Spread,
             has_local_reads: false,
+            creates_teams: false,
             event_classes: "",
             atomicity: Atomicity::default(),
             pipeline_order: PipelineOrder::default(),
@@ -352,6 +355,9 @@ impl Instance {
         let mut node = Node::new(config, gossip, moment);
         if let Some(worker) = host.worker {
             node.set_worker(WorkerName::new(worker).expect("a valid name"));
+        }
+        if host.creates_teams {
+            node.create_cluster_with_teams();
         }
         if let Some(request) = &host.locator_request {
             let stored = host.drive.as_ref().and_then(|it| it.opening().locator().cloned());

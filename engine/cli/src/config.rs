@@ -109,10 +109,8 @@ pub fn run(flags: &ConfigFlags, out: &mut dyn Write) -> Result<(), ConfigError> 
     let value = name.as_ref().zip(value.as_ref()).map(|(name, value)| config_value(name, value));
     let value = value.transpose()?;
     let name = name.as_deref().map(|it| flag_row(it).and_then(Row::stored_name).unwrap_or(it));
-    match (action, name, value.as_deref()) {
-        (Action::Set, Some("placement"), Some(value)) => confirm_placement(flags, value, out)?,
-        (Action::Unset, Some("placement"), None) => confirm_placement(flags, "ring", out)?,
-        _ => {}
+    if let (Action::Set, Some("placement"), Some(value)) = (action, name, value.as_deref()) {
+        confirm_placement(flags, value, out)?;
     }
     let encoded = [name, value.as_deref()].map(|it| Some(http::percent_encoded(it?.as_bytes())));
     let SettingsReply { mut settings, .. } = match (action, encoded) {

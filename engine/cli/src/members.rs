@@ -32,8 +32,7 @@ pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
             member.id.clone(),
         ]);
     }
-    let teams = members.iter().map(|member| member.details.team.map(teams::name));
-    table.optional_column("TEAM", teams.collect());
+    table.optional_column("TEAM", teams::column(members.iter().map(|it| it.details.team)));
     flags.output.write(out, &members, |out| table.write(out))
 }
 

@@ -158,7 +158,7 @@ fn draw(
             node.keys.map_or_else(String::new, |keys| keys.to_string()),
         ]);
     }
-    table.optional_column("TEAM", view.nodes.iter().map(|it| it.team.map(teams::name)).collect());
+    table.optional_column("TEAM", teams::column(view.nodes.iter().map(|it| it.team)));
     table.write(out)?;
     let Some(home) = &view.home else { return Ok(()) };
     writeln!(out, "\nleaders are {}", escaped(&home.to_string()))

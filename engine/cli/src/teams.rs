@@ -5,12 +5,18 @@ use std::collections::BTreeMap;
 use piccolo_admin_api::changes::DetailedMember;
 use piccolo_text::plural::{count_phrase, join_names};
 
-pub(super) fn name(team: u32) -> String {
+/// The cells of a table's column for these members' teams; none unless there are several teams.
+pub(super) fn column(teams: impl Iterator<Item = Option<u32>> + Clone) -> Vec<Option<String>> {
+    let are_several = teams.clone().flatten().min() != teams.clone().flatten().max();
+    teams.filter(|_| are_several).map(|team| team.map(name)).collect()
+}
+
+fn name(team: u32) -> String {
     format!("team-{team}")
 }
 
 /// Which joins would complete a team, and which leaves keep the others complete. `None` without
-/// teams, and unless `is_always_shown` if all are complete.
+/// teams, and unless `is_always_shown` if all are complete or there is only one.
 pub(super) fn describe(
     members: &[DetailedMember],
     replicas: usize,
@@ -26,21 +32,20 @@ pub(super) fn describe(
     teams.sort_by_key(|(_, names)| replicas.saturating_sub(names.len()));
     let (complete, all) =
         (teams.partition_point(|(_, names)| names.len() >= replicas), teams.len());
-    let mut text = format!("{complete} of {all} complete");
-    match teams.get(complete) {
-        Some((team, names)) => {
-            let nodes = count_phrase(replicas - names.len(), "more node", "more nodes");
-            text += &format!("; {nodes} would complete {}", name(*team));
-        }
-        None if !is_always_shown => return None,
-        None => {}
+    if !is_always_shown && (complete == all || all == 1) {
+        return None;
+    }
+    let mut parts = vec![format!("{complete} of {all} complete")];
+    if let Some((team, names)) = teams.get(complete) {
+        let nodes = count_phrase(replicas - names.len(), "more node", "more nodes");
+        parts.push(format!("{nodes} would complete {}", name(*team)));
     }
     let (emptiest, names) = teams.last()?;
     let staying = teams.iter().map(|(_, names)| names.len()).sum::<usize>() - names.len();
     if staying >= replicas {
-        text += &format!("; to scale in, let {} leave ({})", name(*emptiest), join_names(names));
+        parts.push(format!("to scale in, let {} leave ({})", name(*emptiest), join_names(names)));
     }
-    Some(text)
+    Some(parts.join("; "))
 }
 
 #[cfg(test)]
@@ -55,6 +60,7 @@ mod tests {
             let status = serde_json::json!({
                 "name": name, "id": "", "state": "alive", "client": "", "peer": "", "admin": "",
                 "shards": 1, "weight": 1, "zone": "", "generation": 1, "incarnation": 1,
+                "cluster_client": "",
             });
             let details = MemberDetails { team: team.to_digit(10), ..MemberDetails::default() };
             DetailedMember { status: serde_json::from_value(status).unwrap(), details }
@@ -73,6 +79,9 @@ mod tests {
             "2 of 2 complete; to scale in, let team-2 leave (d, e and f)"
         );
         assert_eq!(advice("111", true).unwrap(), "1 of 1 complete");
-        assert_eq!([advice("111222", false), advice("---", true)], [None, None]);
+        assert_eq!(
+            [advice("111222", false), advice("11", false), advice("-", true)],
+            [const { None }; 3]
+        );
     }
 }

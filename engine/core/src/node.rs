@@ -49,6 +49,7 @@ use piccolo_gossip::{
     Action as GossipAction, Event, Fatal, Gossip, HeartbeatMessage, HeartbeatReply, Keys, Member,
     Reject, RemoveError, Roster, State, WorkerName,
 };
+use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::locator::{Locator, LocatorConflict, LocatorRequest};
@@ -328,6 +329,12 @@ impl Node {
         self.update_own_report(|own| own.worker = Some(worker));
     }
 
+    /// If this node creates a store, that starts with teams. Call it before any input.
+    #[doc(hidden)]
+    pub fn create_cluster_with_teams(&mut self) {
+        self.teams.are_for_new_cluster = true;
+    }
+
     /// This node's id.
     pub fn me(&self) -> NodeId {
         self.state.gossip.me().id
@@ -533,6 +540,13 @@ impl Node {
         self.outputs.push(NodeAction::Say(format!("{how} {cluster:?}")));
         if let Some(cache) = self.state.cache.as_ref().filter(|_| created) {
             cache.shared.with_replica(|replica| replica.create_list(now));
+        }
+        let is_new_store = created && !self.roster_state.is_resuming && !self.is_cache();
+        if let Some(settings) = self.settings.as_ref().filter(|_| is_new_store)
+            && self.teams.are_for_new_cluster
+            && self.state.gossip.me().features & RELEASE_0_7 != 0
+        {
+            settings.shared.settings.begin_with_teams(self.me());
         }
         let is_bootstrap =
             created && self.state.gossip.expect() > 1 && self.state.gossip.me().copies > 1;

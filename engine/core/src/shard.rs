@@ -53,6 +53,8 @@ pub use builder::ShardBuilder;
 pub use clients::session::{ListenerKind, NewClient};
 pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
+#[doc(hidden)]
+pub use context::settings::PlacementMode;
 pub use context::settings::redis::RedisSettings;
 pub use context::settings::text::normalize as normalize_setting;
 pub use context::settings::{

@@ -36,9 +36,7 @@ pub(crate) use member_record::{MemberRecord, RecordChange, Stage};
 use public_table::AnyTable;
 pub use public_table::UserTable;
 pub use shared_settings::{ChangeRefused, SharedSettings};
-pub(crate) use stored_settings::{
-    Assignment, ReadOnlySetting, SettingsChange, StoredSettings, TeamsChange,
-};
+pub(crate) use stored_settings::{Assignment, ReadOnlySetting, SettingsChange, StoredSettings};
 use table::Outputs;
 pub use table::TABLE_BYTES_MAX;
 pub(crate) use table::Users;

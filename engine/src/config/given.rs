@@ -11,7 +11,9 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use log::LevelFilter;
 use piccolo_admin_api::settings::{self, FIRST_HEADINGS, Row, Switch, rows};
 use piccolo_admin_api::settings_table;
-use piccolo_core::shard::{Acks, Atomicity, LeaderPlacement, PipelineOrder, ProtectedMode};
+use piccolo_core::shard::{
+    Acks, Atomicity, LeaderPlacement, PipelineOrder, PlacementMode, ProtectedMode,
+};
 use piccolo_gossip::WorkerName;
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::logger::LogFormat;

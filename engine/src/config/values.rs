@@ -8,7 +8,7 @@ use log::LevelFilter;
 use piccolo_admin_api::settings::Switch;
 use piccolo_cli::kubernetes::shortened_name;
 use piccolo_core::shard::{
-    Acks, Atomicity, LeaderPlacement, PipelineOrder, ProtectedMode, StartupSettings,
+    Acks, Atomicity, LeaderPlacement, PipelineOrder, PlacementMode, ProtectedMode, StartupSettings,
 };
 use piccolo_gossip::WorkerName;
 use piccolo_program::byte_count::{BadByteCount, ByteCount};
@@ -78,7 +78,8 @@ single_values! {
     PathBuf => |it| it.display().to_string();
     LevelFilter => |it| it.as_str().to_lowercase();
     Acks, Address, Atomicity, AuthClients, CertificateUser, EventClasses, Host, KeyGroups,
-    LeaderPlacement, LogFormat, Mode, Pin, PipelineOrder, Policy, Release, SingleSlotDatabases,
+    LeaderPlacement, LogFormat, Mode, Pin, PipelineOrder, PlacementMode, Policy, Release,
+    SingleSlotDatabases,
     ProtectedMode, SocketMode, Switch, SyncPolicy
         => |it| it.to_string();
 }

@@ -1173,7 +1173,8 @@ RETIREMENT = [
            "member.generation > it.generation", "false",
            unit("core", "retirement::tests::")),
     Mutant("a member is retired beside an older release", RETIREMENT_PROPOSER,
-           "    && state.may_omit_retired_members()", "    && (state.may_omit_retired_members() || true)",
+           "    && state.may_omit_retired_members()",
+           "    && (state.may_omit_retired_members() || true)",
            operating("retirement::no_member_retires")),
     Mutant("members that died beside an older release outvote the others", RETIREMENT_PROPOSER,
            "!once_unneeded.contains(&it.id)", "!once_unneeded.contains(&it.id) || true",
@@ -1217,6 +1218,9 @@ VERDICT = "engine/admin-api/src/verdict"
 REPLACED = operating("each_join_ends_the_warning_of_one_retired_member")
 
 STATUS = [
+    Mutant("a wait for the grace period is a stall", NODE + "service.rs",
+           "if self.awaits_grace_period(state) {", "if self.awaits_grace_period(state) && false {",
+           operating("status::a_replacement_that_waits")),
     Mutant("a replaced member is still a warning", VERDICT + "/members.rs",
            "it.details.retired && !it.details.replaced &&", "it.details.retired &&", REPLACED),
     Mutant("a retired member is no warning before a join", NODE + "diagnostics.rs",
@@ -1330,9 +1334,41 @@ SEPARATION = [
            unit("gossip", "no_two_joins_have_the_same_proof")),
 ]
 
+TEAM_RULES = "ring/src/teams.rs"
+TEAM_STATE = NODE + "teams.rs"
+
+TEAMS = [
+    Mutant("members forget their teams", TEAM_RULES,
+           "claims.get(&member.name).filter(has_room)",
+           "claims.get(&member.name).filter(has_room).filter(|_| false)",
+           operating("teams::restarts_and_an_outage")),
+    Mutant("teammates may share a worker", TEAM_RULES,
+           "+ room >= self.worker_count", "+ room + 3 >= self.worker_count",
+           operating("teams::teams_keep_apart")),
+    Mutant("a dead member keeps its place from a new one", TEAM_STATE,
+           "member.state == State::Dead)", "member.state == State::Dead && false)",
+           operating("teams::a_new_node_replaces")),
+    Mutant("teams merge during a pause", TEAM_STATE,
+           "!state.is_rebalancing_paused()", "true", operating("teams::incomplete_teams_merge")),
+    Mutant("an upgrade switches a large cluster to teams", TEAM_STATE,
+           ".is_some() && is_large", ".is_some() && is_large && false",
+           operating("teams::an_older_node")),
+    Mutant("an older node joins a large cluster with teams", "gossip/src/gossip/admission.rs",
+           "if self.requires_teams &&", "if self.requires_teams && false &&",
+           operating("teams::an_older_node")),
+    Mutant("a restart switches a cluster to teams", "engine/core/src/node.rs",
+           "created && !self.roster_state.is_resuming && !self.is_cache()", "created",
+           operating("teams::only_a_new_store")),
+    Mutant("a dead member is dialed ten times a second", SHARD + "peers/lifecycle.rs",
+           "if dead.contains(&node) {", "if dead.contains(&node) && false {",
+           operating("large::a_dead_member_is_dialed")),
+    Mutant("partners get no more digests than others", SHARD + "maintenance/route_digests.rs",
+           "self.round % 2 == 1", "false", operating("large::an_idle_node_soon")),
+]
+
 MUTANTS = [
     *CONSENSUS, *DURABLE_VOTERS, *DURABILITY, *ORDERING, *COLLECTIONS, *TRANSACTIONS, *BACKUPS,
     *DIFFS, *BATCHES, *PASSES, *PARALLEL_COMMIT, *READ_PERMITS, *UNKNOWN_OUTCOMES, *SPECIAL_PATHS,
     *CACHE, *CACHE_STATE, *READ_ONLY, *STOPPED_CLIENTS, *RETIREMENT, *SEPARATION, *STATUS,
-    *PACE, *TOUR,
+    *PACE, *TEAMS, *TOUR,
 ]

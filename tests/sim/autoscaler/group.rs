@@ -64,6 +64,7 @@ impl Group {
         world.checkers.allow_slow_replies = true;
         for host in &mut world.hosts {
             (host.is_cache, host.down_grace) = (setup.is_cache, setup.down_grace);
+            host.creates_teams = setup.first_team_step == Some(0);
         }
         let mut group = Self {
             setup,

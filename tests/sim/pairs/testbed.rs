@@ -102,6 +102,7 @@ impl Testbed {
     pub(super) fn form_cluster(&mut self) {
         (0..self.goals.len()).for_each(|host| self.give_empty_disk(host));
         self.goals[..self.setup.members].fill(Goal::Running);
+        self.world.hosts[0].creates_teams = true;
         start_all(&mut self.world, self.setup.members);
         self.world.settle(60 * SECOND);
         if let Some(host) = self.setup.home {

@@ -256,6 +256,10 @@ macro_rules! settings_table {
     "leader-placement": flag(REBALANCING, "auto|spread").by_default("auto")
         .stored(Choice(&["auto", "spread"])), given leader_placement: LeaderPlacement,
         shard LeaderPlacement(LeaderPlacement) in leader_placement;
+    /// For a new cluster: whether nodes share their slots in teams, or with all other nodes
+    "placement": flag(REBALANCING, "teams|ring").by_default("teams")
+        .stored(Choice(&["teams", "ring"])).always_stored().not_backed_up(),
+        given placement: PlacementMode;
 
     /// Follow the replica count of this pod's set, and delay a stop until it is safe
     "stateful-set": flag(KUBERNETES, "NAME"), given stateful_set: String;
@@ -310,9 +314,6 @@ macro_rules! settings_table {
     /// Seconds after which lists and metrics omit a retired member
     "hide-retired-after": no_flag().by_default("86400").stored(Integer(0, i64::MAX))
         .always_stored();
-    /// Whether nodes share their slots with all others, or in teams
-    "placement": no_flag().by_default("ring").stored(Choice(&["ring", "teams"])).always_stored()
-        .not_backed_up();
     /// Refuse the writes of clients
     "read-only": no_flag().by_default("no").stored(Choice(&["yes", "no"])).always_stored()
         .not_backed_up();

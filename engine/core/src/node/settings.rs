@@ -88,10 +88,7 @@ impl Node {
         let records = self.retirement_proposer.take_due_changes(&self.state, &settings.table, now);
         let teams = self.teams.take_due_change(&self.state, &settings.table, now);
         let records = (!records.is_empty()).then_some(SettingsChange::Record(records));
-        settings
-            .shared
-            .settings
-            .propose_for_node(records.or(teams.map(SettingsChange::Teams)), now);
+        settings.shared.settings.propose_for_node(records.or(teams), now);
     }
 
     fn settings_voters(&self, now: Moment) -> Voters {

@@ -14,7 +14,7 @@ use piccolo_schema::time::Moment;
 use super::turn::Turn;
 use super::{NodeAction, NodeState, Outputs};
 use crate::simulation::Path;
-use crate::users::{StoredSettings, TeamsChange};
+use crate::users::{SettingsChange, StoredSettings};
 
 /// A merge copies a node's data, so it waits for this many grace periods without a fault or a
 /// migration. A new node may fill the vacancy meanwhile.
@@ -24,6 +24,8 @@ const MERGE_AFTER_MAX: Duration = Duration::from_mins(10);
 /// This node's part in assigning teams.
 #[derive(Debug, Default)]
 pub(super) struct TeamState {
+    /// The flag `--placement` is `teams`.
+    pub(super) are_for_new_cluster: bool,
     /// The setting `placement` is `teams`.
     is_wanted: bool,
     /// The teams in the settings table.
@@ -32,7 +34,7 @@ pub(super) struct TeamState {
     due: Option<Teams>,
     /// When a member was last absent, or a slot was migrating.
     changing_at: Moment,
-    turn: Turn<TeamsChange>,
+    turn: Turn<SettingsChange>,
     /// The members that keep the cluster from using teams.
     pub(super) older_members: Vec<String>,
 }
@@ -117,9 +119,16 @@ impl TeamState {
         state: &NodeState,
         table: &StoredSettings,
         now: Moment,
-    ) -> Option<TeamsChange> {
-        let due = self.due.clone().filter(|_| state.target.settled);
-        let due = Vec::from_iter(due.map(|teams| table.teams_change(teams)));
+    ) -> Option<SettingsChange> {
+        let placement = &state.target.placement;
+        let is_large = placement.candidates().len() > placement.replicas();
+        let due = if self.obstacle().is_some() && is_large {
+            // Otherwise the upgrade of that member would copy most of the data, unasked.
+            Some(SettingsChange::set_placement("ring"))
+        } else {
+            self.due.clone().map(|teams| table.teams_change(teams))
+        };
+        let due = Vec::from_iter(due.filter(|_| state.target.settled));
         self.turn.wait(due, state, now).pop().inspect(|_| Path::TeamsChange.count())
     }
 }

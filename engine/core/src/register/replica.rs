@@ -102,6 +102,15 @@ impl<V: Value> Replica<V> {
         self.table = table;
     }
 
+    /// Applies a change without a quorum. That is safe only while no other node is a member.
+    pub(crate) fn decide_alone(&mut self, me: NodeId, change: &V::Change) {
+        self.promised = Version { counter: self.promised.counter + 1, proposer: me };
+        let mut value = V::clone(&self.table);
+        if value.apply(change, self.promised, "").is_ok() {
+            self.table = self.table.next(self.promised, value).into();
+        }
+    }
+
     pub(crate) fn table_to_store(&self) -> Option<(Arc<Table<V>>, bool)> {
         let is_stored = self.stored_version? == self.table.version();
         self.table.is_replicated().then(|| (self.table.clone(), is_stored))

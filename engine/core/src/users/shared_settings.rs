@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use piccolo_admin_api::settings::{ChangeStatus, SettingStatus, SettingsReply};
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::{AnyTable, Assignment, SettingsChange, StoredSettings, UserTable, lock};
@@ -147,19 +148,32 @@ impl SharedSettings {
                     .into(),
             );
         }
-        if assignment.name == storable::PLACEMENT && assignment.value.as_deref() == Some("teams") {
-            let state = lock(&self.state);
-            if state.is_cache {
-                return Err("a cache has one replica, so it needs no teams".into());
-            } else if state.forbids_teams {
-                return Err(
-                    "a member would ignore teams: upgrade every member to 0.7.0 or later, \
-                            and remove an older --compatible-with"
-                        .into(),
-                );
-            }
+        if assignment.name == storable::PLACEMENT {
+            self.check_placement(assignment.value.as_deref())?;
         }
         Ok(assignment)
+    }
+
+    fn check_placement(&self, value: Option<&str>) -> Result<(), &'static str> {
+        let state = lock(&self.state);
+        match value {
+            None => Err("all nodes need the same placement: set it to ring or to teams"),
+            Some("teams") if state.is_cache => Err("a cache has one replica, so it has no teams"),
+            Some("teams") if state.forbids_teams => Err(
+                "a member would ignore teams: upgrade every member to 0.7.0 or later, and remove \
+                 an older --compatible-with",
+            ),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Stores `placement teams` without a vote, for the creator of a cluster before it has peers.
+    pub(crate) fn begin_with_teams(&self, me: NodeId) {
+        self.with_replica(|replica| {
+            if replica.table.value(storable::PLACEMENT).is_none() {
+                replica.decide_alone(me, &SettingsChange::set_placement("teams"));
+            }
+        });
     }
 
     pub(crate) fn forbid_teams(&self, are_forbidden: bool) {

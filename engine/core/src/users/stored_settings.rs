@@ -30,11 +30,18 @@ struct Entry {
 }
 
 /// A change of the table.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum SettingsChange {
     Assign(Vec<Assignment>),
     Record(Vec<RecordChange>),
     Teams(TeamsChange),
+}
+
+impl SettingsChange {
+    pub(crate) fn set_placement(value: &str) -> Self {
+        let value = Some(value.to_owned());
+        Self::Assign(vec![Assignment { name: PLACEMENT, value, made_at_millis: None }])
+    }
 }
 
 /// Replaces the teams, unless they have changed since the proposer has read them.
@@ -45,7 +52,7 @@ pub(crate) struct TeamsChange {
 }
 
 /// A change of one setting.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Assignment {
     pub(crate) name: &'static str,
     /// `None` unsets it.
@@ -122,8 +129,9 @@ impl StoredSettings {
     }
 
     /// The change that replaces the teams of this table.
-    pub(crate) fn teams_change(&self, teams: Teams) -> TeamsChange {
-        TeamsChange { read_at_millis: self.changed_at_millis(TEAMS_KEY), teams }
+    pub(crate) fn teams_change(&self, teams: Teams) -> SettingsChange {
+        let read_at_millis = self.changed_at_millis(TEAMS_KEY);
+        SettingsChange::Teams(TeamsChange { read_at_millis, teams })
     }
 
     fn store_teams(&mut self, change: &TeamsChange, now_millis: u64) {

@@ -111,6 +111,28 @@ fn twelve_nodes_switch_to_teams_and_back_without_an_error() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn only_a_new_store_starts_with_teams() {
+    for_seeds("only_a_new_store_starts_with_teams", 0..3, |seed| {
+        let world = &mut hosts(seed, seed != 2);
+        for host in &mut world.hosts {
+            (host.creates_teams, host.is_cache) = (seed != 1, seed == 2);
+            host.replicas = if host.is_cache { 1 } else { 3 };
+        }
+        start_all(world, 1);
+        if seed == 1 {
+            settle(world);
+            world.kill(0);
+            world.checkers.forget_leaders();
+            world.hosts.iter_mut().for_each(|host| host.creates_teams = true);
+            world.start(0, &StartMode::Create);
+        }
+        (1..4).for_each(|host| join(world, host));
+        assert_eq!(teams(world).len(), if seed == 0 { 4 } else { 0 });
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn restarts_and_an_outage_change_no_team() {
     for_seeds("restarts_and_an_outage_change_no_team", SEEDS, |seed| {
         let has_disks = seed % 2 == 0;
@@ -214,18 +236,26 @@ fn teams_keep_apart_the_nodes_of_one_worker() {
 fn an_older_node_prevents_teams_but_cannot_undo_them() {
     for_seeds("an_older_node_prevents_teams_but_cannot_undo_them", SEEDS, |seed| {
         let world = &mut hosts(seed, false);
-        world.hosts[3].unknown_features = RELEASE_0_7;
-        world.hosts[5].unknown_features = RELEASE_0_7;
-        start_with_teams(world, 3);
-        join(world, 3);
+        world.hosts[0].creates_teams = true;
+        [2, 5].into_iter().for_each(|host| world.hosts[host].unknown_features = RELEASE_0_7);
+        start_all(world, 3);
         assert_eq!(teams(world), Teams::new());
-        assert!(world.instance(0).node.teams_obstacle().is_some_and(|it| it.contains("node-3")));
+        assert!(world.instance(0).node.teams_obstacle().is_some_and(|it| it.contains("node-2")));
         let refusal = call(world, 0, "CONFIG SET placement teams");
         assert!(matches!(refusal, Value::Error(it) if it.contains("would ignore teams")));
 
-        leave(world, 3);
-        join(world, 4);
-        assert_eq!(team_sizes(world), [1, 3]);
+        // With three nodes, teams would begin at its upgrade. With four, that would copy data.
+        let nodes = 3 + seed as usize % 2;
+        (3..nodes).for_each(|host| join(world, host));
+        settle(world);
+        world.kill(2);
+        world.hosts[2].unknown_features = 0;
+        join(world, 2);
+        assert_eq!(teams(world).is_empty(), nodes == 4);
+
+        set_placement(world, "teams");
+        (nodes..5).for_each(|host| join(world, host));
+        assert_eq!(team_sizes(world), [2, 3]);
         join(world, 5);
         world.run(5 * SECOND);
         assert!(world.instance(0).node.members().all(|it| it.name != "node-5"));

@@ -80,6 +80,17 @@ pub enum LeaderPlacement {
     Spread,
 }
 
+/// How a new cluster places replicas.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum PlacementMode {
+    /// A node shares its slots with its teammates.
+    #[default]
+    Teams,
+    /// A node shares slots with all others.
+    Ring,
+}
+
 /// Whether clients of other machines are denied while the default user needs no password.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -118,5 +129,7 @@ spelled! {
         eq_ignore_ascii_case, "write all, multi or watch, such as multi";
     LeaderPlacement { Auto = "auto", Spread = "spread" }
         eq_ignore_ascii_case, "write auto or spread, such as spread";
+    PlacementMode { Teams = "teams", Ring = "ring" }
+        eq_ignore_ascii_case, "write teams or ring, such as ring";
     ProtectedMode { Yes = "yes", No = "no" } eq_ignore_ascii_case, "write yes or no, such as yes";
 }

@@ -59,7 +59,7 @@ fn of_two_racing_changes_of_the_teams_only_the_first_counts() {
     let teams = |name: &str| [(name.to_owned(), 1)].into();
     for (at, name) in [(0, "db1"), (1, "db2")] {
         let change = StoredSettings::default().teams_change(teams(name));
-        assert_eq!(cluster.change(at, SettingsChange::Teams(change)), Ok(None));
+        assert_eq!(cluster.change(at, change), Ok(None));
     }
     cluster.run(SECOND);
     assert!(all_store(&cluster, "teams:", "db1:1"));
