@@ -74,6 +74,7 @@ mod server_commands;
 mod shard_counts;
 mod standalone;
 mod status;
+mod teams;
 mod three_machines;
 mod tls;
 mod top;

@@ -59,8 +59,7 @@ mod tests {
         let member = |(team, name): (char, char)| {
             let status = serde_json::json!({
                 "name": name, "id": "", "state": "alive", "client": "", "peer": "", "admin": "",
-                "shards": 1, "weight": 1, "zone": "", "generation": 1, "incarnation": 1,
-                "cluster_client": "",
+                "shards": 1, "weight": 1, "zone": "", "cluster_client": "",
             });
             let details = MemberDetails { team: team.to_digit(10), ..MemberDetails::default() };
             DetailedMember { status: serde_json::from_value(status).unwrap(), details }
