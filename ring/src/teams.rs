@@ -70,13 +70,13 @@ impl<'a> TeamRules<'a> {
     ) -> Option<(&'m Candidate, u32)> {
         let mut rosters = Rosters::new();
         self.honor_claims(&mut rosters, members, teams);
-        let count = |rosters: &Rosters<'_>| rosters.values().map(Vec::len).sum::<usize>();
-        let total = count(&rosters);
-        rosters.retain(|_, roster| roster.len() < self.replicas);
-        // Otherwise copying would complete no team, or would spare no node a partner.
-        if count(&rosters) < self.replicas || total < 2 * self.replicas {
+        // A smaller cluster would spare no node a partner.
+        if rosters.values().map(Vec::len).sum::<usize>() < 2 * self.replicas {
             return None;
         }
+        rosters.retain(|_, roster| roster.len() < self.replicas);
+        let incomplete: Vec<_> = rosters.values().flatten().copied().collect();
+        rosters.retain(|_, roster| self.can_form_team(&incomplete, roster[0].weight));
         let mut emptiest_first: Vec<_> = rosters.clone().into_iter().collect();
         emptiest_first.sort_by_key(|(team, roster)| (roster.len(), Reverse(*team)));
         emptiest_first.into_iter().find_map(|(team, roster)| {
@@ -93,15 +93,30 @@ impl<'a> TeamRules<'a> {
         members: &[&'m Candidate],
         claims: &Teams,
     ) -> Vec<&'m Candidate> {
+        let mut members: Vec<_> = members.iter().copied().filter(|it| it.weight > 0).collect();
+        // A member whose weight has changed must not displace the teammates whose weight has not.
+        let mut peers = BTreeMap::<_, usize>::new();
+        let kind = |it: &Candidate| (claims.get(&it.name), it.weight);
+        members.iter().for_each(|it| *peers.entry(kind(it)).or_default() += 1);
+        members.sort_by_cached_key(|it| Reverse(peers[&kind(it)]));
         let mut others = Vec::new();
-        for &member in members.iter().filter(|it| it.weight > 0) {
+        for member in members {
             let has_room = |team: &&u32| rosters.get(team).is_none_or(|it| self.fits(member, it));
             match claims.get(&member.name).filter(has_room) {
                 Some(team) => rosters.entry(*team).or_default().push(member),
                 None => others.push(member),
             }
         }
+        others.sort_by_key(|it| &it.name);
         others
+    }
+
+    /// Whether those of `members` that have this weight suffice for a complete team.
+    fn can_form_team(&self, members: &[&Candidate], weight: u16) -> bool {
+        let pool = || members.iter().copied().filter(|it| it.weight == weight);
+        pool().count() >= self.replicas
+            && count_zones(pool()) >= self.zones
+            && count_workers(pool(), self.workers) >= self.worker_count
     }
 
     fn fullest_vacancy(&self, rosters: &Rosters<'_>, member: &Candidate) -> Option<u32> {
@@ -113,11 +128,14 @@ impl<'a> TeamRules<'a> {
     fn fits(&self, member: &Candidate, roster: &[&Candidate]) -> bool {
         let Some(room) = self.replicas.checked_sub(roster.len() + 1) else { return false };
         let team = || roster.iter().copied().chain([member]);
-        let zones = team().map(|it| &it.zone).collect::<BTreeSet<_>>().len();
         roster.iter().all(|it| it.weight.min(WEIGHT_MAX) == member.weight.min(WEIGHT_MAX))
-            && zones + room >= self.zones
+            && count_zones(team()) + room >= self.zones
             && count_workers(team(), self.workers) + room >= self.worker_count
     }
+}
+
+fn count_zones<'a>(members: impl Iterator<Item = &'a Candidate>) -> usize {
+    members.map(|it| &it.zone).collect::<BTreeSet<_>>().len()
 }
 
 /// A member without a known worker has one of its own.

@@ -131,6 +131,26 @@ fn only_equal_weights_share_a_team() {
 }
 
 #[test]
+fn only_the_member_whose_weight_changes_leaves_its_team() {
+    let mut cluster = Cluster::of(6, "a");
+    cluster.members[0].weight = 2;
+    cluster.assign();
+    assert!(cluster.teams.values().eq(&[3, 1, 1, 2, 2, 2]));
+}
+
+#[test]
+fn members_of_different_weights_or_of_one_zone_complete_no_team() {
+    for (zones, weight) in [("a", 2), ("abc", 1)] {
+        let mut cluster = Cluster::of(3, zones);
+        [('a', 1), ('c', 1), ('a', weight)].into_iter().for_each(|it| {
+            cluster.join(if weight == 2 { 'a' } else { it.0 }, it.1);
+        });
+        cluster.teams.insert("node-5".into(), 9);
+        assert_eq!(cluster.merge(), 0, "{:?}", cluster.teams);
+    }
+}
+
+#[test]
 fn a_newcomer_takes_the_place_and_the_slots_of_an_absent_member() {
     let before = Cluster::of(6, "a");
     let mut cluster = before.clone();
