@@ -329,7 +329,7 @@ impl Node {
         self.update_own_report(|own| own.worker = Some(worker));
     }
 
-    /// If this node creates a store, that starts with teams. Call it before any input.
+    /// If this node creates a cluster with several replicas, that starts with teams.
     #[doc(hidden)]
     pub fn create_cluster_with_teams(&mut self) {
         self.teams.are_for_new_cluster = true;
@@ -541,10 +541,11 @@ impl Node {
         if let Some(cache) = self.state.cache.as_ref().filter(|_| created) {
             cache.shared.with_replica(|replica| replica.create_list(now));
         }
-        let is_new_store = created && !self.roster_state.is_resuming && !self.is_cache();
-        if let Some(settings) = self.settings.as_ref().filter(|_| is_new_store)
+        let is_new = created && !self.roster_state.is_resuming;
+        if let Some(settings) = self.settings.as_ref().filter(|_| is_new)
             && self.teams.are_for_new_cluster
             && self.state.gossip.me().features & RELEASE_0_7 != 0
+            && self.state.gossip.me().copies > 1
         {
             settings.shared.settings.begin_with_teams(self.me());
         }

@@ -1,5 +1,6 @@
 //! `--cache`: the defaults that it changes, and the flags that it excludes.
 
+use piccolo_core::shard::PlacementMode;
 use piccolo_schema::features::{CACHE, has};
 use piccolo_store::Policy;
 
@@ -15,7 +16,8 @@ impl GivenSettings {
         if !self.is_cache() {
             return Self::default();
         }
-        Self { replicas: Some(1), evict: Some(Policy::AllLru), ..Self::default() }
+        let placement = Some(PlacementMode::Ring);
+        Self { replicas: Some(1), evict: Some(Policy::AllLru), placement, ..Self::default() }
     }
 
     /// An error for each flag that contradicts `--cache`.
@@ -33,6 +35,11 @@ impl GivenSettings {
                 "replicas",
                 "a cache has one replica of each key: remove --replicas, or replace --cache with \
                  --evict allkeys-lru",
+            ),
+            (
+                self.placement == Some(PlacementMode::Teams),
+                "placement",
+                "a cache has one replica of each key, and so no teams: remove --placement",
             ),
             (
                 self.compatible_with.is_some_and(|release| !has(release.features, CACHE)),

@@ -35,7 +35,9 @@ pub(super) struct TeamState {
     /// When a member was last absent, or a slot was migrating.
     changing_at: Moment,
     turn: Turn<SettingsChange>,
-    /// The members that keep the cluster from using teams.
+    /// More members than replicas have a stored team, so giving up teams would copy data.
+    pub(super) are_required: bool,
+    /// The members that know no teams.
     pub(super) older_members: Vec<String>,
 }
 
@@ -47,14 +49,29 @@ impl TeamState {
         if let Some(team) = self.stored.get(name).filter(|it| before.get(name) != Some(it)) {
             log.push(NodeAction::Say(format!("{name} is in {}", team_name(*team))));
         }
+        if let Some(name) =
+            self.older_members.first().filter(|_| self.is_wanted && !table.wants_teams())
+        {
+            log.push(NodeAction::Warn(format!(
+                "the cluster has given up teams, which {name} does not know: after its upgrade, \
+                 run `piccolo config set placement teams`"
+            )));
+        }
         // A single node may have stored the setting before it became a cache.
         (self.is_wanted, self.due) = (table.wants_teams() && !state.is_cache(), None);
     }
 
-    /// Why the setting `placement` has no effect, if it has none.
+    /// What an older member means for the teams, if the cluster wants any.
     pub(super) fn obstacle(&self) -> Option<String> {
         let name = self.older_members.first().filter(|_| self.is_wanted)?;
-        Some(format!("teams are not used until {name} has the features of 0.7.0"))
+        Some(if self.are_required {
+            format!(
+                "{name} knows no teams, so slots cannot migrate to or from it: upgrade it to \
+                 0.7.0, or run `piccolo config set placement ring`"
+            )
+        } else {
+            format!("teams are not used until {name} has the features of 0.7.0")
+        })
     }
 
     /// Returns the teams by which to place replicas on these candidates; none for the plain ring.
@@ -70,7 +87,12 @@ impl TeamState {
             .members()
             .filter(|it| !has(it.features, RELEASE_0_7) && (it.state.is_live() || is_on_ring(it)));
         self.older_members = older.map(|it| it.name.clone()).collect();
-        if !self.is_wanted || !self.older_members.is_empty() {
+        // After an outage, the ring lacks the members that have not started yet.
+        let has_team = |it: &&Member| {
+            (it.state != State::Left || it.has_stopped()) && self.stored.contains_key(&it.name)
+        };
+        self.are_required = self.is_wanted && state.members().filter(has_team).count() > replicas;
+        if !self.is_wanted || !self.older_members.is_empty() && !self.are_required {
             self.due = (!self.is_wanted && !self.stored.is_empty()).then(Teams::new);
             self.changing_at = now;
             return Teams::new();
@@ -84,12 +106,9 @@ impl TeamState {
         };
         let present: Vec<_> = candidates.iter().filter(|it| !is_dead(it)).collect();
         // These get their places back if they return before others have taken them.
-        let may_return = |it: &&Member| {
-            (it.state == State::Dead || !is_on_ring(it))
-                && (it.state != State::Left || it.has_stopped())
-                && self.stored.contains_key(&it.name)
-        };
-        let absent: Vec<_> = state.members().filter(may_return).map(candidate).collect();
+        let is_absent = |it: &&Member| it.state == State::Dead || !is_on_ring(it);
+        let absent: Vec<_> =
+            state.members().filter(has_team).filter(is_absent).map(candidate).collect();
         let mut teams = rules.assign(&present, &Vec::from_iter(&absent), &self.stored);
 
         let is_stored = present.iter().all(|it| teams.get(&it.name) == self.stored.get(&it.name));
@@ -97,17 +116,18 @@ impl TeamState {
             self.changing_at = now;
         }
         let merge_after = MERGE_AFTER_MAX.min(state.config.down_grace * MERGE_AFTER_GRACE_PERIODS);
-        self.due = if !is_stored {
-            Some(teams.clone())
-        } else if now.since(self.changing_at) >= merge_after
-            && let Some((member, team)) = rules.next_merge(&present, &teams)
-        {
-            let mut merged = teams.clone();
-            merged.insert(member.name.clone(), team);
-            Some(rules.assign(&present, &Vec::from_iter(&absent), &merged))
-        } else {
-            None
-        };
+        // A new node may yet get the place of a member that has just crashed.
+        let has_suspect = state.members().any(|it| it.state == State::Suspect);
+        self.due = (!is_stored && !has_suspect).then(|| teams.clone());
+        if is_stored && now.since(self.changing_at) >= merge_after {
+            if let Some((member, team)) = rules.next_merge(&present, &teams) {
+                let mut merged = teams.clone();
+                merged.insert(member.name.clone(), team);
+                self.due = Some(rules.assign(&present, &Vec::from_iter(&absent), &merged));
+            } else {
+                self.changing_at = now;
+            }
+        }
         teams.retain(|name, _| candidates.binary_search_by(|it| it.name.cmp(name)).is_ok());
         teams
     }
@@ -122,7 +142,7 @@ impl TeamState {
     ) -> Option<SettingsChange> {
         let placement = &state.target.placement;
         let is_large = placement.candidates().len() > placement.replicas();
-        let due = if self.obstacle().is_some() && is_large {
+        let due = if self.obstacle().is_some() && is_large && !self.are_required {
             // Otherwise the upgrade of that member would copy most of the data, unasked.
             Some(SettingsChange::set_placement("ring"))
         } else {

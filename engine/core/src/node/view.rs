@@ -139,7 +139,9 @@ impl Node {
         ring_members.teams =
             self.teams.update(&self.state, (candidates, replicas, &ring_members.workers), now);
         // With no more nodes than replicas, each holds every slot, so teams only choose leaders.
-        self.state.gossip.require_teams(ring_members.teams.len() > replicas);
+        self.state
+            .gossip
+            .require_teams(self.teams.are_required || ring_members.teams.len() > replicas);
         if let Some(settings) = &self.settings {
             settings.shared.settings.forbid_teams(!self.teams.older_members.is_empty());
         }

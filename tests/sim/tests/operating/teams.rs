@@ -164,14 +164,20 @@ fn restarts_and_an_outage_change_no_team() {
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_new_node_replaces_a_dead_one_before_the_grace_period_ends() {
-    for_seeds("a_new_node_replaces_a_dead_one_before_the_grace_period_ends", SEEDS, |seed| {
+    for_seeds("a_new_node_replaces_a_dead_one_before_the_grace_period_ends", 0..4, |seed| {
         let world = &mut hosts(seed, seed % 2 == 0);
         world.hosts.iter_mut().for_each(|it| it.down_grace = 10 * LONG);
         start_with_teams(world, 6);
         let mut expected = teams(world);
         world.kill(1);
-        world.run_until("it is dead", LONG, |world| status_at(world, 0).1.contains("is dead"));
+        let await_death = |world: &mut World| {
+            world.run_until("it is dead", LONG, |world| status_at(world, 0).1.contains("is dead"));
+        };
+        if seed / 2 == 0 {
+            await_death(world);
+        }
         join(world, 6);
+        await_death(world);
         let team = expected.remove("node-1").expect("it has a team");
         expected.insert("node-6".into(), team);
         assert_eq!(teams(world), expected);
@@ -259,5 +265,23 @@ fn an_older_node_prevents_teams_but_cannot_undo_them() {
         join(world, 5);
         world.run(5 * SECOND);
         assert!(world.instance(0).node.members().all(|it| it.name != "node-5"));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_older_node_in_an_outage_does_not_undo_the_teams() {
+    for_seeds("an_older_node_in_an_outage_does_not_undo_the_teams", SEEDS, |seed| {
+        let world = &mut hosts(seed, true);
+        start_with_teams(world, 6);
+        let before = teams(world);
+        (0..6).for_each(|host| world.kill(host));
+        world.checkers.forget_leaders();
+        world.hosts[5].unknown_features = RELEASE_0_7;
+        (0..6).for_each(|host| world.start(host, &StartMode::Join((0..6).collect())));
+        world.run(20 * SECOND);
+        assert_eq!(*world.instance(0).node.target().placement.teams(), before);
+        let hint = world.instance(0).node.teams_obstacle();
+        assert!(hint.is_some_and(|it| it.starts_with("node-5 knows no teams")));
     });
 }
