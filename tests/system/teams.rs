@@ -24,7 +24,7 @@ fn await_output(cluster: &Cluster, words: &str, part: &str) {
 fn a_new_cluster_has_teams_and_serves_all_keys_after_a_crash_in_each() {
     let mut cluster = Cluster::start("teams-new", 6, &[]);
     write_keys(&cluster.nodes[0], "v");
-    await_output(&cluster, "status --all", "teams    2 of 2 complete; to scale in, let team-2");
+    await_output(&cluster, "status --all", "teams    2 of 2 complete; to scale in, let ");
     assert!(run_ok(&mut command(&cluster, "ring")).contains(" team-2\n"));
     let members = run_ok(&mut command(&cluster, "members"));
     for team in ["team-1", "team-2"] {
@@ -43,7 +43,7 @@ fn a_switch_to_teams_shows_its_cost_and_keeps_the_keys() {
     assert!(!run_ok(&mut command(&cluster, "members")).contains("TEAM"));
     let (status, printed) = run(&mut command(&cluster, "config set placement teams"));
     assert!(status.success() && printed.contains("this placement copies 2"), "{printed}");
-    let advice = "1 of 2 complete; 2 more nodes would complete team-2; to scale in, let team-2";
+    let advice = "1 of 2 complete; 2 more nodes would complete team-2; to scale in, let ";
     await_output(&cluster, "status", advice);
     cluster.settle();
     assert_keys(&cluster.nodes[3], "v");

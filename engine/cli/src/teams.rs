@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use piccolo_admin_api::changes::DetailedMember;
+use piccolo_admin_api::status::MemberState;
 use piccolo_text::plural::{count_phrase, join_names};
 
 /// The cells of a table's column for these members' teams; none unless there are several teams.
@@ -25,6 +26,10 @@ pub(super) fn describe(
     let mut rosters = BTreeMap::<u32, Vec<String>>::new();
     for member in members {
         if let Some(team) = member.details.team {
+            // Its team may be about to change.
+            if member.status.state != MemberState::Alive {
+                return None;
+            }
             rosters.entry(team).or_default().push(member.status.name.clone());
         }
     }
@@ -36,14 +41,18 @@ pub(super) fn describe(
         return None;
     }
     let mut parts = vec![format!("{complete} of {all} complete")];
+    let count = |teams: &[(u32, Vec<String>)]| teams.iter().map(|it| it.1.len()).sum::<usize>();
+    if count(&teams[complete..]) >= replicas && count(&teams) >= 2 * replicas {
+        parts.push("the others merge by themselves, as far as their zones and weights fit".into());
+        return Some(parts.join("; "));
+    }
     if let Some((team, names)) = teams.get(complete) {
         let nodes = count_phrase(replicas - names.len(), "more node", "more nodes");
         parts.push(format!("{nodes} would complete {}", name(*team)));
     }
     let (emptiest, names) = teams.last()?;
-    let staying = teams.iter().map(|(_, names)| names.len()).sum::<usize>() - names.len();
-    if staying >= replicas {
-        parts.push(format!("to scale in, let {} leave ({})", name(*emptiest), join_names(names)));
+    if count(&teams) - names.len() >= replicas {
+        parts.push(format!("to scale in, let {} of {} leave", join_names(names), name(*emptiest)));
     }
     Some(parts.join("; "))
 }
@@ -70,12 +79,14 @@ mod tests {
     #[test]
     fn the_fullest_team_should_grow_and_the_emptiest_leave() {
         assert_eq!(
-            advice("122333-", false).unwrap(),
-            "1 of 3 complete; 1 more node would complete team-2; to scale in, let team-1 leave (a)"
+            advice("22333-", false).unwrap(),
+            "1 of 2 complete; 1 more node would complete team-2; to scale in, let a and b of \
+             team-2 leave"
         );
+        assert!(advice("122333", false).unwrap().contains("the others merge by themselves"));
         assert_eq!(
             advice("111222", true).unwrap(),
-            "2 of 2 complete; to scale in, let team-2 leave (d, e and f)"
+            "2 of 2 complete; to scale in, let d, e and f of team-2 leave"
         );
         assert_eq!(advice("111", true).unwrap(), "1 of 1 complete");
         assert_eq!(
