@@ -183,22 +183,18 @@ fn a_client_that_never_reads_is_disconnected() {
     observer.call(&[b"SET", &b"large"[..], &vec![b'v'; 1 << 20]]);
     let before = node.running().resident_bytes();
 
-    let slow_reader = node.connect();
+    let mut slow_reader = node.connect();
+    slow_reader.call(&["CLIENT", "SETNAME", "rude"]);
+    assert!(observer.call(&["CLIENT", "LIST"]).text().contains("name=rude"));
     slow_reader.stream().set_write_timeout(Some(Duration::from_millis(200))).unwrap();
-    let mut named = command(&["CLIENT", "SETNAME", "rude"]);
-    for _ in 0..10_000 {
-        named.extend_from_slice(&command(&["GET", "large"]));
-    }
+    let requests = command(&["GET", "large"]).repeat(10_000);
     // This requests 10 GB of replies. The node stops reading, so the write may time out halfway.
-    drop(slow_reader.stream().write_all(&named));
-    let mut seen = false;
+    drop(slow_reader.stream().write_all(&requests));
     until(HANG_TIMEOUT, "the client that never reads is gone", || {
         let grown = node.running().resident_bytes().saturating_sub(before);
         assert!(grown < SLOW_READER_BYTES_MAX, "it costs {} MiB", grown >> 20);
         let clients = observer.call(&["CLIENT", "LIST"]).text();
-        let is_listed = clients.contains("name=rude");
-        seen |= is_listed;
-        if is_listed || !seen { Err(format!("clients:\n{clients}")) } else { Ok(()) }
+        if clients.contains("name=rude") { Err(format!("clients:\n{clients}")) } else { Ok(()) }
     });
     assert_still_serves(node);
 }
