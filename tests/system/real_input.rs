@@ -40,7 +40,8 @@ fn every_record_survives_a_join_and_a_leave_under_load() {
     let after = cluster.settle();
     assert!(after == target_leaders(&cluster.nodes[b]), "slots lie elsewhere than on the ring");
     let moved = moved_percent(&before, &after);
-    assert!((20.0..=30.0).contains(&moved), "{moved:.1} % of the slots moved on the join");
+    // The new node leads up to 27.5 %, and the lower caps move some leaders among the old nodes.
+    assert!((20.0..=35.0).contains(&moved), "{moved:.1} % of the slots moved on the join");
     traffic.wait_for(REPLIES_PER_PHASE, HANG_TIMEOUT);
 
     cluster.nodes[c].stop();
