@@ -51,7 +51,7 @@ impl<'a> TeamRules<'a> {
     pub fn assign(&self, present: &[&Candidate], absent: &[&Candidate], claims: &Teams) -> Teams {
         let mut rosters = Rosters::new();
         for member in self.honor_claims(&mut rosters, present, claims) {
-            let unused = || (1..).find(|team| !rosters.contains_key(team));
+            let unused = || (1..=u32::MAX).find(|team| !rosters.contains_key(team));
             let team = self.fullest_vacancy(&rosters, member).or_else(unused);
             rosters.entry(team.expect("some number is unused")).or_default().push(member);
         }
@@ -97,7 +97,9 @@ impl<'a> TeamRules<'a> {
         // A member whose weight has changed must not displace the teammates whose weight has not.
         let mut peers = BTreeMap::<_, usize>::new();
         let kind = |it: &Candidate| (claims.get(&it.name), it.weight);
-        members.iter().for_each(|it| *peers.entry(kind(it)).or_default() += 1);
+        for member in &members {
+            *peers.entry(kind(member)).or_default() += 1;
+        }
         members.sort_by_cached_key(|it| Reverse(peers[&kind(it)]));
         let mut others = Vec::new();
         for member in members {

@@ -126,7 +126,9 @@ fn zones_and_workers_are_spread_whatever_the_order_of_joins() {
 #[test]
 fn only_equal_weights_share_a_team() {
     let mut cluster = Cluster::default();
-    [1, 2, 0, 1, 2, 2, 1].into_iter().for_each(|weight| cluster.join('a', weight));
+    for weight in [1, 2, 0, 1, 2, 2, 1] {
+        cluster.join('a', weight);
+    }
     assert!(cluster.teams.values().eq(&[1, 2, 1, 2, 2, 1]));
 }
 
@@ -139,12 +141,14 @@ fn only_the_member_whose_weight_changes_leaves_its_team() {
 }
 
 #[test]
-fn members_of_different_weights_or_of_one_zone_complete_no_team() {
-    for (zones, weight) in [("a", 2), ("abc", 1)] {
+fn teams_that_lack_a_weight_or_a_zone_do_not_merge() {
+    for (zones, joiners) in
+        [("a", [('a', 1), ('a', 1), ('a', 2)]), ("abc", [('a', 1), ('c', 1), ('a', 1)])]
+    {
         let mut cluster = Cluster::of(3, zones);
-        [('a', 1), ('c', 1), ('a', weight)].into_iter().for_each(|it| {
-            cluster.join(if weight == 2 { 'a' } else { it.0 }, it.1);
-        });
+        for (zone, weight) in joiners {
+            cluster.join(zone, weight);
+        }
         cluster.teams.insert("node-5".into(), 9);
         assert_eq!(cluster.merge(), 0, "{:?}", cluster.teams);
     }
@@ -183,7 +187,9 @@ fn teams_merge_only_if_that_can_complete_another() {
         (9, &[0, 0, 1, 1], &[1, 1, 3]),
     ] {
         let mut cluster = Cluster::of(count, "a");
-        leavers.iter().for_each(|index| drop(cluster.leave(*index)));
+        for index in leavers {
+            cluster.leave(*index);
+        }
         cluster.merge();
         assert_eq!(cluster.sizes(), sizes, "{count} without {leavers:?}");
     }
@@ -212,7 +218,6 @@ fn random_changes_move_nobody_else_and_merging_completes_the_teams() {
 
 /// The least that a change can copy is what the joining or the leaving node holds.
 #[test]
-#[expect(clippy::print_stderr, reason = "the manual quotes the figures")]
 fn joins_and_leaves_copy_little_more_than_the_minimum() {
     let is_wide = std::env::var("PICCOLO_WIDE").is_ok_and(|wide| wide == "1");
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(0);

@@ -73,7 +73,8 @@ mod tests {
             let details = MemberDetails { team: team.to_digit(10), ..MemberDetails::default() };
             DetailedMember { status: serde_json::from_value(status).unwrap(), details }
         };
-        describe(&Vec::from_iter(teams.chars().zip('a'..='z').map(member)), 3, is_always_shown)
+        let members: Vec<_> = teams.chars().zip('a'..='z').map(member).collect();
+        describe(&members, 3, is_always_shown)
     }
 
     #[test]

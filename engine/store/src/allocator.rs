@@ -676,6 +676,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "it compares two real durations")]
     fn releasing_memory_does_not_visit_the_free_blocks_of_pages_in_use() {
         let share_of_freeing = || {
             let mut all: Vec<_> = (0..1_000_000).map(|_| Allocation::new(64, 1, false)).collect();

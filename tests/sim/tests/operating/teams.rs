@@ -212,7 +212,9 @@ fn incomplete_teams_merge_only_at_rest_and_then_stay() {
     for_seeds("incomplete_teams_merge_only_at_rest_and_then_stay", SEEDS, |seed| {
         let world = &mut hosts(seed, seed % 2 == 0);
         start_with_teams(world, 9);
-        [1, 4, 7].into_iter().for_each(|host| leave(world, host));
+        for host in [1, 4, 7] {
+            leave(world, host);
+        }
         world.instance(0).node.pause_rebalancing(true);
         world.run(LONG);
         assert_eq!(team_sizes(world), [2; 3]);
@@ -243,7 +245,9 @@ fn an_older_node_prevents_teams_but_cannot_undo_them() {
     for_seeds("an_older_node_prevents_teams_but_cannot_undo_them", SEEDS, |seed| {
         let world = &mut hosts(seed, false);
         world.hosts[0].creates_teams = true;
-        [2, 5].into_iter().for_each(|host| world.hosts[host].unknown_features = RELEASE_0_7);
+        for host in [2, 5] {
+            world.hosts[host].unknown_features = RELEASE_0_7;
+        }
         start_all(world, 3);
         assert_eq!(teams(world), Teams::new());
         assert!(world.instance(0).node.teams_obstacle().is_some_and(|it| it.contains("node-2")));
