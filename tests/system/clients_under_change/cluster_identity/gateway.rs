@@ -53,8 +53,13 @@ fn no_kind_of_request_reaches_another_cluster_at_the_address_of_a_member() {
         });
     }
     assert_eq!((key_count(&cluster.nodes[0]), key_count(&other)), (3 * KEYS, 0));
-    process
-        .wait_for_output(&format!("not using {}, which belongs to another cluster", other.client));
+    // After a quick failover, the gateway has had no reason to try that address yet.
+    cluster.kill_all();
+    let refusal = format!("not using {}, which belongs to another cluster", other.client);
+    retrying(|| {
+        drop(put(gateway, "late"));
+        process.printed().contains(&refusal).then_some(()).ok_or_else(|| process.printed())
+    });
 }
 
 #[test]
