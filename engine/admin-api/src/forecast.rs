@@ -22,9 +22,11 @@ pub struct LeaveForecast {
     /// What the cluster would lose, although the leave is allowed.
     pub warnings: Vec<String>,
     /// The share of all replicas that would be copied to other nodes, rounded up.
+    #[doc(hidden)]
     #[serde(default)]
     pub copied_percent: u32,
     /// An estimate of their size.
+    #[doc(hidden)]
     #[serde(default)]
     pub copied_bytes: u64,
 }

@@ -356,6 +356,7 @@ pub enum CliError {
         address: SocketAddr,
     },
     /// All running members should leave.
+    #[doc(hidden)]
     #[error("no node would remain to hold the keys: add a node, or stop the nodes with SIGTERM")]
     NoNodeWouldRemain,
 }
