@@ -205,7 +205,8 @@ def test_stored_settings_survive_an_outage_until_they_are_unset(nodes: list[Node
     restart_all(nodes)
     assert all_have(nodes, VALUES)
     listed = json.loads(piccolo(nodes[2], "config", "get", "--output=json"))
-    assert {it["name"]: it["value"] for it in listed if it["stored"]} == VALUES
+    stored = {it["name"]: it["value"] for it in listed if it["stored"]}
+    assert stored == VALUES | {"placement": "teams"}
     for name in VALUES:
         piccolo(nodes[1], "config", "unset", name)
     assert all_have(nodes, before)
