@@ -49,8 +49,7 @@ use piccolo_gossip::{
     Action as GossipAction, Event, Fatal, Gossip, HeartbeatMessage, HeartbeatReply, Keys, Member,
     Reject, RemoveError, Roster, State, WorkerName,
 };
-use piccolo_schema::features::RELEASE_0_7;
-use piccolo_schema::features::STORES_VOTES;
+use piccolo_schema::features::{RELEASE_0_7, STORES_VOTES};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::locator::{Locator, LocatorConflict, LocatorRequest};
 use piccolo_schema::time::Moment;
@@ -533,7 +532,8 @@ impl Node {
     /// Logs the entry and passes it to the shards: as `Control::Found` if this node created the
     /// cluster with `--expect` and several replicas, otherwise as `Control::Enter`.
     fn on_cluster_entered(&mut self, now: Moment, cluster: ClusterId, created: bool) {
-        let how = if created && !self.roster_state.is_resuming { "created" } else { "entered" };
+        let is_new = created && !self.roster_state.is_resuming;
+        let how = if is_new { "created" } else { "entered" };
         self.state.entered_cluster_at = Some(now);
         self.shared_locator.get_or_init(|| self.state.gossip.locator().clone());
         self.clock.choose_time(&self.state, &mut self.outputs, now);
@@ -541,7 +541,6 @@ impl Node {
         if let Some(cache) = self.state.cache.as_ref().filter(|_| created) {
             cache.shared.with_replica(|replica| replica.create_list(now));
         }
-        let is_new = created && !self.roster_state.is_resuming;
         if let Some(settings) = self.settings.as_ref().filter(|_| is_new)
             && self.teams.are_for_new_cluster
             && self.state.gossip.me().features & RELEASE_0_7 != 0

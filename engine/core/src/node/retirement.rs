@@ -148,8 +148,8 @@ pub(super) fn default_hide_after() -> &'static str {
     row.and_then(|it| it.default).expect("the setting has a default")
 }
 
-/// Whether a member knows no retirement.
-fn is_older(member: &Member) -> bool {
+/// Whether a member knows neither retirement nor teams.
+pub(super) fn is_older(member: &Member) -> bool {
     !has(member.features, RELEASE_0_7)
 }
 

@@ -8,9 +8,9 @@ use piccolo_gossip::{Member, State};
 use piccolo_ring::placement::Candidate;
 use piccolo_ring::teams::{TeamRules, Teams, team_name};
 use piccolo_ring::workers::Workers;
-use piccolo_schema::features::{RELEASE_0_7, has};
 use piccolo_schema::time::Moment;
 
+use super::retirement::is_older;
 use super::turn::Turn;
 use super::{NodeAction, NodeState, Outputs};
 use crate::simulation::Path;
@@ -83,9 +83,8 @@ impl TeamState {
     ) -> Teams {
         let is_on_ring =
             |it: &Member| candidates.binary_search_by(|of| of.name.cmp(&it.name)).is_ok();
-        let older = state
-            .members()
-            .filter(|it| !has(it.features, RELEASE_0_7) && (it.state.is_live() || is_on_ring(it)));
+        let older =
+            state.members().filter(|it| is_older(it) && (it.state.is_live() || is_on_ring(it)));
         self.older_members = older.map(|it| it.name.clone()).collect();
         // After an outage, the ring lacks the members that have not started yet.
         let has_team = |it: &&Member| {
@@ -142,7 +141,8 @@ impl TeamState {
     ) -> Option<SettingsChange> {
         let placement = &state.target.placement;
         let is_large = placement.candidates().len() > placement.replicas();
-        let due = if self.obstacle().is_some() && is_large && !self.are_required {
+        let is_obstructed = self.is_wanted && !self.older_members.is_empty();
+        let due = if is_obstructed && is_large && !self.are_required {
             // Otherwise the upgrade of that member would copy most of the data, unasked.
             Some(SettingsChange::set_placement("ring"))
         } else {
@@ -161,7 +161,7 @@ fn is_at_rest(state: &NodeState, now: Moment) -> bool {
         && state.live_reports().all(|it| it.left == 0 && it.short == 0 && it.refused_slots == 0)
 }
 
-fn candidate(member: &Member) -> Candidate {
+pub(super) fn candidate(member: &Member) -> Candidate {
     let Member { name, id, zone, weight, .. } = member;
     Candidate { name: name.clone(), id: *id, zone: zone.clone(), weight: *weight }
 }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use piccolo_gossip::Member;
-use piccolo_schema::features::{RELEASE_0_7, has};
 use piccolo_schema::time::Moment;
 
 use super::NodeState;
+use super::retirement::is_older;
 
 /// How long a node leaves a change to each node before it.
 const TURN: Duration = Duration::from_secs(1);
@@ -35,9 +35,7 @@ impl<Change: Clone + PartialEq> Turn<Change> {
         }
         let earlier = state.members().take_while(|it| it.id != state.me());
         let proposes = |it: &&Member| {
-            state.counts_toward_majority(it)
-                && state.has_recent_reply(it.id)
-                && has(it.features, RELEASE_0_7)
+            state.counts_toward_majority(it) && state.has_recent_reply(it.id) && !is_older(it)
         };
         let is_own_turn =
             now.since(self.due_since) >= TURN * earlier.filter(proposes).count() as u32;

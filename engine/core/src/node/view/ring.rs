@@ -15,6 +15,7 @@ use piccolo_schema::limits::VOTERS_MAX;
 use piccolo_schema::time::Moment;
 
 use crate::node::NodeState;
+use crate::node::teams::candidate;
 
 /// How long the target placement must be unchanged before slots migrate toward it.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
@@ -82,12 +83,7 @@ impl RingTracker {
             ring.replication_factor =
                 ring.replication_factor.max(usize::from(member.copies).min(VOTERS_MAX));
             ring.restarting.extend((restarting || state.is_inactive(id)).then_some(id));
-            ring.candidates.push(Candidate {
-                name: member.name.clone(),
-                id,
-                zone: member.zone.clone(),
-                weight: member.weight,
-            });
+            ring.candidates.push(candidate(member));
         }
         if ring.candidates.is_empty() {
             ring.replication_factor = usize::from(state.gossip.me().copies).clamp(1, VOTERS_MAX);
