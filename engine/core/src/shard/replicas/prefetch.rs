@@ -80,7 +80,11 @@ impl<O: Observer> Replicas<O> {
             let slot_index = self.slot_index(message.slot);
             self.local_slots[slot_index].prefetch_self();
             self.scratch.replicas_to_prefetch.push(slot_index);
-            let Body::Append { changes, .. } = &message.body else { continue };
+            let Body::Append { changes, .. } = &message.body else {
+                // After its last acknowledgement, a leader checks that it is still the latest.
+                self.routes.prefetch(message.slot);
+                continue;
+            };
             for change in changes {
                 if let ChangeKind::Data(records) = &change.kind
                     && let Ok(Some((_, first))) = records::take_next(&mut &records[..])

@@ -62,6 +62,11 @@ impl Routes {
         self.table.get(slot)
     }
 
+    #[inline]
+    pub(super) fn prefetch(&self, slot: Slot) {
+        self.table.prefetch(slot);
+    }
+
     /// Stores a route that names a leader, if its era and term are greater, or equal with no leader
     /// known. Returns whether the table changed.
     pub(super) fn merge_route(&mut self, route: &Route) -> bool {

@@ -117,6 +117,10 @@ impl<O: Observer> Replicas<O> {
         message: &SlotMessage,
     ) -> bool {
         let SlotMessage { slot, era, term, .. } = *message;
+        if !matches!(message.body, Body::Open { .. } | Body::Canvass { .. }) {
+            // Reading the route would cost each append and acknowledgement a cache miss.
+            return false;
+        }
         let route = self.routes.get(slot);
         let is_outdated = |term| {
             route.era == era

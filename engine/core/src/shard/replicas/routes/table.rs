@@ -47,6 +47,11 @@ impl RouteTable {
         Route { slot, era, term, leader }
     }
 
+    #[inline]
+    pub(super) fn prefetch(&self, slot: Slot) {
+        piccolo_store::prefetch(&self.index_by_slot[slot.index()]);
+    }
+
     pub(super) fn set(&mut self, Route { slot, era, term, leader }: Route) {
         let index = &mut self.index_by_slot[slot.index()];
         let old = &mut self.entries[usize::from(*index)];
