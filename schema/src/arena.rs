@@ -33,10 +33,24 @@ impl Arena {
                 .unwrap_or_else(|| Bytes::copy_from_slice(slice));
         }
         if self.chunk.capacity() < slice.len() {
-            self.chunk.reserve(CHUNK_BYTES);
+            self.start_chunk();
         }
         self.chunk.extend_from_slice(slice);
         self.chunk.split().freeze()
+    }
+
+    /// Returns to the start of the chunk, which is in the CPU cache, if all its slices are dropped.
+    #[inline]
+    pub(crate) fn rewind(&mut self) {
+        let _ = self.chunk.try_reclaim(CHUNK_BYTES);
+    }
+
+    /// Writes to all of the next chunk, so that its cache misses overlap. Each slice would wait for
+    /// its own, because counting a reference is an atomic operation.
+    #[cold]
+    fn start_chunk(&mut self) {
+        self.chunk.resize(CHUNK_BYTES, 0);
+        self.chunk.clear();
     }
 
     /// `slice` as a shared part of `source`, if it lies there and `source` is at most 1/16 longer.
@@ -58,6 +72,19 @@ mod tests {
         let mut arena = Arena { source: Some(source.clone()), ..Arena::default() };
         let is_shared = |slice: &[u8]| arena.keep(slice).as_ptr() == slice.as_ptr();
         assert_eq!([&source[100..], &source[2000..], &other].map(is_shared), [true, false, false]);
+    }
+
+    #[test]
+    fn a_chunk_is_rewound_only_when_no_slice_is_left() {
+        let mut arena = Arena::default();
+        let first = arena.keep(b"first");
+        let start = first.as_ptr();
+        arena.rewind();
+        assert_ne!(arena.keep(b"other").as_ptr(), start);
+        assert_eq!(first, b"first"[..]);
+        drop(first);
+        arena.rewind();
+        assert_eq!(arena.keep(b"again").as_ptr(), start);
     }
 
     #[test]

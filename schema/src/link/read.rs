@@ -146,6 +146,7 @@ fn read_batch(
     for route in batch.get_routes()? {
         take_with_additions(Item::Route(read_route(route)?), none);
     }
+    arena.rewind();
     for message in batch.get_slots()? {
         let Ok(body) = message.which() else { continue };
         let additions = Additions { disk: read_disk_info(message, &body)?, ..none };
