@@ -269,6 +269,7 @@ impl Group {
             self.config.version.into(),
             self.me.0 as u64,
             self.is_new_to_slot.into(),
+            self.disk.is_some().into(),
         ];
         lines.into_iter().fold(leader_state, |all, line| all ^ line)
     }

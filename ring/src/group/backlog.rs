@@ -35,7 +35,7 @@ const FOLLOWER_BACKLOG_BYTES_MAX: usize = 8 << 20;
 /// whole chunk allocated.
 const UNCOPIED_RECORDS_BYTES_MIN: usize = 4 << 10;
 
-/// An empty backlog up to this capacity is freed. Its slot is seldom written, and a new allocation
+/// An empty queue up to this capacity is freed. Its slot is seldom written, and a new allocation
 /// is likelier to be in the CPU cache.
 const FREED_CAPACITY_CHANGES_MAX: usize = 4;
 
@@ -43,8 +43,11 @@ const FREED_CAPACITY_CHANGES_MAX: usize = 4;
 /// is the replica's last change.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Backlog {
-    changes: VecDeque<(Version, Change)>,
-    /// The size of `changes`, with a fixed overhead for each.
+    /// `None` only if there are no changes. It is inline because most slots have one change in
+    /// flight at a time, and an allocation for that change would cost three cache misses.
+    oldest: Option<(Version, Change)>,
+    later: VecDeque<(Version, Change)>,
+    /// The size of the changes, with a fixed overhead for each.
     bytes: usize,
     /// The size of the slot's data, from which the backlog's limit is derived.
     slot_bytes: usize,
@@ -81,7 +84,7 @@ impl Group {
             && leader_state.backlog.slot_bytes < BACKLOG_BYTES_MIN * LEADER_BACKLOG_DIVISOR
         {
             leader_state.backlog.drop_acknowledged(self.committed);
-            leader_state.backlog.changes.shrink_to_fit();
+            leader_state.backlog.later.shrink_to_fit();
         }
     }
 
@@ -138,7 +141,7 @@ impl Group {
         {
             let mut backlog = std::mem::take(&mut leader_state.backlog);
             backlog.limit_to(backlog.follower_bytes_max());
-            backlog.changes.shrink_to_fit();
+            backlog.later.shrink_to_fit();
             backlog.is_retained = false;
             self.follower_backlog = Some(Box::new(backlog));
         }
@@ -183,13 +186,14 @@ impl Backlog {
     #[inline]
     fn append(&mut self, prev: Version, change: Change) {
         // An `Append` names only its first predecessor, so its receiver would not notice a gap.
-        debug_assert!(self.changes.back().is_none_or(|(_, last)| last.version == prev));
+        let newest = self.later.back().or(self.oldest.as_ref());
+        debug_assert!(newest.is_none_or(|(_, newest)| newest.version == prev));
         self.bytes += change_bytes(&change);
-        if self.changes.capacity() == 0 {
-            // Most slots have one change in flight at a time.
-            self.changes = VecDeque::with_capacity(1);
+        if self.oldest.is_none() {
+            self.oldest = Some((prev, change));
+        } else {
+            self.later.push_back((prev, change));
         }
-        self.changes.push_back((prev, change));
     }
 
     /// Drops the oldest changes until at most `bytes_max` bytes remain.
@@ -205,17 +209,17 @@ impl Backlog {
         if self.is_retained {
             return;
         }
-        while self.changes.front().is_some_and(|(_, change)| change.version <= acked_by_all) {
+        while self.oldest.as_ref().is_some_and(|(_, change)| change.version <= acked_by_all) {
             self.drop_oldest();
         }
-        if self.changes.is_empty() && self.changes.capacity() <= FREED_CAPACITY_CHANGES_MAX {
-            self.changes = VecDeque::new();
+        if self.later.is_empty() && self.later.capacity() <= FREED_CAPACITY_CHANGES_MAX {
+            self.later = VecDeque::new();
         }
     }
 
     /// Touches the oldest change to warm the CPU cache. The returned number is meaningless.
     pub(super) fn prefetch(&self) -> u64 {
-        self.changes.front().map_or(0, |(prev, _)| prev.seq)
+        self.oldest.as_ref().map_or(0, |(prev, _)| prev.seq)
     }
 
     /// Drops all changes, and keeps the slot's size.
@@ -230,12 +234,14 @@ impl Backlog {
     }
 
     fn entries_after(&self, last: Version) -> Option<impl Iterator<Item = &(Version, Change)>> {
-        let start = self.changes.binary_search_by_key(&last, |(prev, _)| *prev).ok()?;
-        Some(self.changes.range(start..))
+        let oldest = self.oldest.as_ref().filter(|(prev, _)| *prev == last);
+        let search = || self.later.binary_search_by_key(&last, |(prev, _)| *prev).ok();
+        let start = if oldest.is_some() { 0 } else { search()? };
+        Some(oldest.into_iter().chain(self.later.range(start..)))
     }
 
     fn drop_oldest(&mut self) {
-        if let Some((_, change)) = self.changes.pop_front() {
+        if let Some((_, change)) = std::mem::replace(&mut self.oldest, self.later.pop_front()) {
             self.bytes -= change_bytes(&change);
         }
     }
