@@ -1351,7 +1351,7 @@ TEAMS = [
     Mutant("teams merge during a pause", TEAM_STATE,
            "!state.is_rebalancing_paused()", "true", operating("teams::incomplete_teams_merge")),
     Mutant("an upgrade switches a large cluster to teams", TEAM_STATE,
-           ".is_some() && is_large", ".is_some() && is_large && false",
+           "is_obstructed && is_large", "is_obstructed && is_large && false",
            operating("teams::an_older_node")),
     Mutant("an older node joins a large cluster with teams", "gossip/src/gossip/admission.rs",
            "if self.requires_teams &&", "if self.requires_teams && false &&",
