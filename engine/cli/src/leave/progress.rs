@@ -79,7 +79,7 @@ impl Progress {
         let sent: u64 = status.nodes.iter().map(|node| node.moves.bytes_done).sum();
         parts.extend((sent > 0).then(|| format!("{} sent", output::bytes(sent))));
         let passed = status.uptime_seconds.saturating_sub(since);
-        if passed >= SECONDS_BEFORE_FIRST_ETA && done > 0 && left > 0 {
+        if passed >= SECONDS_BEFORE_FIRST_ETA && percent > 0 && left > 0 {
             let seconds = (passed * u64::from(left)).div_ceil(done);
             parts.push(format!(
                 "{} left",

@@ -11,6 +11,11 @@ use crate::interface::report::MigrationWork;
 /// The steps of one migration take about as long as copying this many bytes.
 const SLOT_COST_BYTES: u64 = 64 << 10;
 
+/// The first slots wait for the other nodes' rings, so their rate says little. An estimate needs
+/// this share of the work to be done, or this much time.
+const ESTIMATE_AFTER_PERCENT: u64 = 2;
+const ESTIMATE_AFTER: Duration = Duration::from_secs(10);
+
 /// Time without progress after which moves count as stalled. A new ring settles well within it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -93,7 +98,9 @@ impl Progress {
         let cost_done = done.slots.max(self.pending_peak - count) * SLOT_COST_BYTES
             + work.finished_bytes.saturating_sub(self.finished_bytes_at_start);
         let rest = || spent.mul_f64(cost_left as f64 / cost_done as f64);
-        (done, (cost_done > 0 && count > 0).then(rest))
+        let is_known = cost_done * 100 >= (cost_done + cost_left) * ESTIMATE_AFTER_PERCENT
+            || cost_done > 0 && *spent >= ESTIMATE_AFTER;
+        (done, (is_known && count > 0).then(rest))
     }
 }
 
@@ -172,6 +179,17 @@ mod tests {
         assert_eq!(update(610, 10, 40, 57), (50, Some(20)));
         assert_eq!(update(620, 0, 0, 107), (0, None));
         assert_eq!(update(630, 0, 10, 107), (0, None), "others");
+    }
+
+    #[test]
+    fn the_first_few_slots_give_an_estimate_only_after_a_while() {
+        let mut progress = Progress::default();
+        let mut has_estimate = |seconds, slots| {
+            let left = PendingMigrations { moving: 8, waiting: 1000 - slots, elsewhere: false };
+            let now = Moment(5) + Duration::from_secs(seconds);
+            progress.update(now, left, MigrationTotals { slots, bytes: 0 }).1.is_some()
+        };
+        assert!(!has_estimate(0, 0) && !has_estimate(2, 1) && has_estimate(10, 2));
     }
 
     #[test]
