@@ -17,7 +17,7 @@ fn name(team: u32) -> String {
 }
 
 /// Which joins would complete a team, and which leaves keep the others complete. `None` without
-/// teams, and unless `is_always_shown` if all are complete or there is only one.
+/// teams, and unless `is_always_shown` if all are complete or every node holds every slot.
 pub(super) fn describe(
     members: &[DetailedMember],
     replicas: usize,
@@ -37,13 +37,20 @@ pub(super) fn describe(
     teams.sort_by_key(|(_, names)| replicas.saturating_sub(names.len()));
     let (complete, all) =
         (teams.partition_point(|(_, names)| names.len() >= replicas), teams.len());
-    if !is_always_shown && (complete == all || all == 1) {
+    let count = |teams: &[(u32, Vec<String>)]| teams.iter().map(|it| it.1.len()).sum::<usize>();
+    if !is_always_shown && (complete == all || count(&teams) <= replicas) {
         return None;
     }
     let mut parts = vec![format!("{complete} of {all} complete")];
-    let count = |teams: &[(u32, Vec<String>)]| teams.iter().map(|it| it.1.len()).sum::<usize>();
-    if count(&teams[complete..]) >= replicas && count(&teams) >= 2 * replicas {
-        parts.push("the others merge by themselves, as far as their zones and weights fit".into());
+    let is_in_incomplete_team =
+        |it: &&DetailedMember| teams[complete..].iter().any(|team| it.details.team == Some(team.0));
+    let weights = || members.iter().filter(is_in_incomplete_team).map(|it| it.status.weight);
+    let can_merge =
+        weights().any(|weight| weights().filter(|it| *it == weight).count() >= replicas);
+    if can_merge && count(&teams) >= 2 * replicas {
+        parts.push(
+            "the others merge by themselves, if their zones fit and moves are not paused".into(),
+        );
         return Some(parts.join("; "));
     }
     if let Some((team, names)) = teams.get(complete) {
@@ -63,12 +70,12 @@ mod tests {
 
     use super::*;
 
-    /// Each digit is the team of a member.
+    /// Each digit is the team of a member. The members of team 9 have another weight.
     fn advice(teams: &str, is_always_shown: bool) -> Option<String> {
         let member = |(team, name): (char, char)| {
             let status = serde_json::json!({
                 "name": name, "id": "", "state": "alive", "client": "", "peer": "", "admin": "",
-                "shards": 1, "weight": 1, "zone": "", "cluster_client": "",
+                "shards": 1, "weight": 1 + u8::from(team == '9'), "zone": "", "cluster_client": "",
             });
             let details = MemberDetails { team: team.to_digit(10), ..MemberDetails::default() };
             DetailedMember { status: serde_json::from_value(status).unwrap(), details }
@@ -85,13 +92,14 @@ mod tests {
              team-2 leave"
         );
         assert!(advice("122333", false).unwrap().contains("the others merge by themselves"));
+        assert!(advice("922333", false).unwrap().contains("1 more node would complete team-2"));
         assert_eq!(
             advice("111222", true).unwrap(),
             "2 of 2 complete; to scale in, let d, e and f of team-2 leave"
         );
         assert_eq!(advice("111", true).unwrap(), "1 of 1 complete");
         assert_eq!(
-            [advice("111222", false), advice("11", false), advice("-", true)],
+            [advice("111222", false), advice("112", false), advice("-", true)],
             [const { None }; 3]
         );
     }
