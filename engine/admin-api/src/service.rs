@@ -76,6 +76,14 @@ pub struct ServiceStatus {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignoring_read_only: Vec<String>,
+    /// The members that are too old for the teams by which the others place replicas.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ignoring_teams: Vec<String>,
+    /// A new node accepts no replica until an absent member's grace period ends.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_grace_period: bool,
 }
 
 impl Verdict {
@@ -116,7 +124,14 @@ impl Verdict {
                 join_names(&abridged(&service.ignoring_read_only))
             )
         });
-        for text in [ignored, out_of_memory, read_only].into_iter().flatten() {
+        let ignored_teams = (!service.ignoring_teams.is_empty()).then(|| {
+            format!(
+                "slots cannot migrate to or from {}, since releases before 0.7.0 know no teams: \
+                 upgrade each such node, or run `piccolo config set placement ring`",
+                join_names(&abridged(&service.ignoring_teams))
+            )
+        });
+        for text in [ignored_teams, ignored, out_of_memory, read_only].into_iter().flatten() {
             self.findings.insert(outages, Finding { state: Grade::Degraded, text });
             self.state = self.state.max(Grade::Degraded);
         }

@@ -262,10 +262,8 @@ impl<'a> Situation<'a> {
         let is_awaiting_members = !absent_members.is_empty()
             && (cluster.moves.total.slots_left == 0 || cluster.moves.paused)
             && !has_disk_fault(cluster);
-        // A new node accepts replicas only once its ring agrees with that of the others.
-        let awaits_grace_period = self.detailed.iter().any(|it| it.details.in_grace_period)
-            && self.detailed.iter().any(|it| it.details.joining)
-            && cluster.moves.total.slots_done == 0;
+        let awaits_grace_period =
+            self.service.awaits_grace_period && cluster.moves.total.slots_done == 0;
         match self.running_nodes() {
             _ if !cluster.links_down.is_empty() && absent_members.is_empty() => {
                 "the other replicas catch up once the links are repaired".into()

@@ -70,6 +70,9 @@ impl Node {
                 self.members().filter(|it| it.state.is_live() && !has(it.features, RELEASE_0_6));
             status.ignoring_read_only = old.map(|it| it.name.clone()).collect();
         }
+        if self.teams.are_required {
+            status.ignoring_teams.clone_from(&self.teams.older_members);
+        }
         status
     }
 
@@ -186,7 +189,8 @@ impl Node {
     /// Why the cluster uses no teams although the setting `placement` asks for them.
     #[doc(hidden)]
     pub fn teams_obstacle(&self) -> Option<String> {
-        self.teams.obstacle()
+        let name = self.teams.prevented_by()?;
+        Some(format!("teams are not used until {name} has the features of 0.7.0"))
     }
 
     /// What the cluster lacks, by the reports of the live members.

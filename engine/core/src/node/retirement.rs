@@ -154,7 +154,7 @@ pub(super) fn is_older(member: &Member) -> bool {
 }
 
 /// Whether a member is dead or stopped, and has neither left nor been removed.
-fn is_absent(member: &Member) -> bool {
+pub(super) fn is_absent(member: &Member) -> bool {
     member.state == State::Dead || member.has_stopped()
 }
 

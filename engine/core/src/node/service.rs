@@ -14,6 +14,7 @@ use self::changes::ChangeTracker;
 use super::NodeState;
 use super::links::Links;
 use super::progress::StallDetector;
+use super::retirement::is_absent;
 use crate::interface::ShardReports;
 
 /// How long a node still counts as serving after it has lost its slots or its users. Commands wait
@@ -54,6 +55,7 @@ impl Service {
         status.slots_read_only = slots.read_only as u32;
         status.slots_lacking_disks = slots.lacking_disks as u32;
         status.are_moves_stalled = self.are_moves_stalled();
+        status.awaits_grace_period = self.awaits_grace_period(state);
         let mut full = Vec::new();
         for (member, report) in reachable_reports(state, links) {
             status.out_of_memory.extend(report.is_out_of_memory.then(|| member.name.clone()));
@@ -92,11 +94,11 @@ impl Service {
         self.observed_at >= self.users_confirmed_until
     }
 
-    /// A node that has never seen a dead member alive omits it from its ring. It accepts no new
+    /// A node that has never seen an absent member alive omits it from its ring. It accepts no new
     /// replica until the other nodes do so too.
     fn awaits_grace_period(&self, state: &NodeState) -> bool {
         let details = || state.members().map(|member| self.changes.details(state, member));
-        state.members().any(|it| it.state == State::Dead && !state.is_past_grace(it))
+        state.members().any(|it| is_absent(it) && !state.is_past_grace(it))
             && details().any(|it| it.joining || it.restarted)
     }
 

@@ -10,7 +10,7 @@ use piccolo_ring::teams::{TeamRules, Teams, team_name};
 use piccolo_ring::workers::Workers;
 use piccolo_schema::time::Moment;
 
-use super::retirement::is_older;
+use super::retirement::{is_absent, is_older};
 use super::turn::Turn;
 use super::{NodeAction, NodeState, Outputs};
 use crate::simulation::Path;
@@ -61,17 +61,9 @@ impl TeamState {
         (self.is_wanted, self.due) = (table.wants_teams() && !state.is_cache(), None);
     }
 
-    /// What an older member means for the teams, if the cluster wants any.
-    pub(super) fn obstacle(&self) -> Option<String> {
-        let name = self.older_members.first().filter(|_| self.is_wanted)?;
-        Some(if self.are_required {
-            format!(
-                "{name} knows no teams, so slots cannot migrate to or from it: upgrade it to \
-                 0.7.0, or run `piccolo config set placement ring`"
-            )
-        } else {
-            format!("teams are not used until {name} has the features of 0.7.0")
-        })
+    /// The older member because of which the cluster does not use the teams that it wants.
+    pub(super) fn prevented_by(&self) -> Option<&String> {
+        self.older_members.first().filter(|_| self.is_wanted && !self.are_required)
     }
 
     /// Returns the teams by which to place replicas on these candidates; none for the plain ring.
@@ -86,12 +78,13 @@ impl TeamState {
         let older =
             state.members().filter(|it| is_older(it) && (it.state.is_live() || is_on_ring(it)));
         self.older_members = older.map(|it| it.name.clone()).collect();
-        // After an outage, the ring lacks the members that have not started yet.
-        let has_team = |it: &&Member| {
-            (it.state != State::Left || it.has_stopped()) && self.stored.contains_key(&it.name)
+        let is_gone = |it: &Member| {
+            it.state == State::Left && !it.has_stopped() || state.retirements.is_retired(it)
         };
+        // After an outage, the ring lacks the members that have not started yet.
+        let has_team = |it: &&Member| !is_gone(it) && self.stored.contains_key(&it.name);
         self.are_required = self.is_wanted && state.members().filter(has_team).count() > replicas;
-        if !self.is_wanted || !self.older_members.is_empty() && !self.are_required {
+        if !self.is_wanted || self.prevented_by().is_some() {
             self.due = (!self.is_wanted && !self.stored.is_empty()).then(Teams::new);
             self.changing_at = now;
             return Teams::new();
@@ -100,17 +93,18 @@ impl TeamState {
             state.slot_holders(now).filter(|it| it.said != State::Joining || is_on_ring(it));
         let zones = holders.map(|it| &it.zone).collect::<BTreeSet<_>>().len();
         let rules = TeamRules::new(candidates, replicas, zones, workers);
-        let is_dead = |it: &&Candidate| {
-            state.gossip.member(it.id).is_some_and(|member| member.state == State::Dead)
-        };
-        let present: Vec<_> = candidates.iter().filter(|it| !is_dead(it)).collect();
+        let is_present = |it: &&Candidate| !state.gossip.member(it.id).is_some_and(is_absent);
+        let present: Vec<_> = candidates.iter().filter(is_present).collect();
         // These get their places back if they return before others have taken them.
-        let is_absent = |it: &&Member| it.state == State::Dead || !is_on_ring(it);
+        let may_return = |it: &&Member| is_absent(it) || !is_on_ring(it);
         let absent: Vec<_> =
-            state.members().filter(has_team).filter(is_absent).map(candidate).collect();
+            state.members().filter(has_team).filter(may_return).map(candidate).collect();
         let mut teams = rules.assign(&present, &Vec::from_iter(&absent), &self.stored);
 
-        let is_stored = present.iter().all(|it| teams.get(&it.name) == self.stored.get(&it.name));
+        // A new node that reuses a former member's name must not find that member's team.
+        let gone = state.members().filter(|it| is_gone(it)).map(|it| &it.name);
+        let mut names = present.iter().map(|it| &it.name).chain(gone);
+        let is_stored = names.all(|name| teams.get(name) == self.stored.get(name));
         if !is_stored || !is_at_rest(state, now) {
             self.changing_at = now;
         }
@@ -141,8 +135,7 @@ impl TeamState {
     ) -> Option<SettingsChange> {
         let placement = &state.target.placement;
         let is_large = placement.candidates().len() > placement.replicas();
-        let is_obstructed = self.is_wanted && !self.older_members.is_empty();
-        let due = if is_obstructed && is_large && !self.are_required {
+        let due = if self.prevented_by().is_some() && is_large {
             // Otherwise the upgrade of that member would copy most of the data, unasked.
             Some(SettingsChange::set_placement("ring"))
         } else {

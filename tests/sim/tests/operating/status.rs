@@ -178,13 +178,19 @@ fn a_replacement_that_waits_for_the_grace_period_is_no_stalled_repair() {
             world.checkers.allow_slow_replies = true;
             start_all(world, 3);
             world.settle(60 * SECOND);
-            world.kill(2);
-            await_finding(world, "node-2 is dead");
+            if seed % 2 == 0 {
+                world.kill(2);
+                await_finding(world, "node-2 is dead");
+            } else {
+                world.terminate(2);
+                world.drain(&[2]);
+            }
             world.start(3, &StartMode::Join(vec![0]));
             world.run(6 * SECOND);
             for _ in 0..20 {
                 world.run(SECOND);
-                for host in [0, 1, 3] {
+                // A new node does not learn of a member that has stopped before it joined.
+                for host in [0, 1].into_iter().chain((seed % 2 == 0).then_some(3)) {
                     let text = status_at(world, host).1;
                     assert!(text.contains("once node-2 is back, or after --down-grace"), "{text}");
                     assert!(!world.instance(host).node.service_status().are_moves_stalled);

@@ -190,6 +190,55 @@ fn a_new_node_replaces_a_dead_one_before_the_grace_period_ends() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_new_node_replaces_a_stopped_one() {
+    for_seeds("a_new_node_replaces_a_stopped_one", SEEDS, |seed| {
+        let world = &mut hosts(seed, seed % 2 == 0);
+        world.hosts.iter_mut().for_each(|it| it.down_grace = 20 * SECOND);
+        start_with_teams(world, 6);
+        let mut expected = teams(world);
+        world.terminate(1);
+        world.drain(&[1]);
+        join(world, 6);
+        world.run(25 * SECOND);
+        let team = expected.remove("node-1").expect("it has a team");
+        expected.insert("node-6".into(), team);
+        assert_eq!(teams(world), expected);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_reused_name_takes_a_vacancy_instead_of_its_former_team() {
+    for_seeds("a_reused_name_takes_a_vacancy_instead_of_its_former_team", SEEDS, |seed| {
+        let world = &mut hosts(seed, false);
+        start_with_teams(world, 7);
+        for host in [6, 1] {
+            leave(world, host);
+            settle(world);
+        }
+        join(world, 6);
+        assert_eq!(team_sizes(world), [3, 3]);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_older_node_may_enter_three_nodes_beside_a_retired_member() {
+    for_seeds("an_older_node_may_enter_three_nodes_beside_a_retired_member", SEEDS, |seed| {
+        let world = &mut hosts(seed, false);
+        start_with_teams(world, 4);
+        world.kill(2);
+        world.run(20 * SECOND);
+        settle(world);
+        world.kill(3);
+        world.hosts[3].unknown_features = RELEASE_0_7;
+        join(world, 3);
+        assert_eq!(teams(world), Teams::new());
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn nodes_that_join_together_or_during_a_partition_complete_teams() {
     for_seeds("nodes_that_join_together_or_during_a_partition_complete_teams", 0..4, |seed| {
         let world = &mut hosts(seed, seed % 2 == 0);
@@ -285,7 +334,7 @@ fn an_older_node_in_an_outage_does_not_undo_the_teams() {
         (0..6).for_each(|host| world.start(host, &StartMode::Join((0..6).collect())));
         world.run(20 * SECOND);
         assert_eq!(*world.instance(0).node.target().placement.teams(), before);
-        let hint = world.instance(0).node.teams_obstacle();
-        assert!(hint.is_some_and(|it| it.starts_with("node-5 knows no teams")));
+        let (grade, text) = status_at(world, 0);
+        assert!(grade > Grade::Ok && text.contains("cannot migrate to or from node-5"), "{text}");
     });
 }
