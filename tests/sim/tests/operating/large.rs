@@ -139,12 +139,19 @@ fn an_idle_node_soon_notices_that_tcp_to_a_teammate_is_down() {
         read_only::call(&mut world, 0, "CONFIG SET placement teams");
         world.run(4 * SECOND);
         settle_and_assert_ok(&mut world);
+        // The scrub's queries would probe the same links.
+        for host in 0..NODES {
+            world.instance(host).shards[0].shard.set_scrub_rate(0);
+        }
         world.run(10 * SECOND);
         let teams = world.instance(0).node.target().placement.teams().clone();
         let team_of = |host: usize| teams[&format!("node-{host}")];
         let teammate = |host| (host + 1..NODES).find(|it| team_of(*it) == team_of(host));
-        let pairs: Vec<_> = (0..NODES).filter_map(|it| Some((it, teammate(it)?))).collect();
-        world.network.tcp_cuts.extend(pairs.iter().flat_map(|&(a, b)| [(a, b), (b, a)]));
+        // A node that is cut off from both teammates would notice either.
+        let is_first = |it: &usize| (0..*it).all(|earlier| team_of(earlier) != team_of(*it));
+        let pairs = (0..NODES).filter(is_first).filter_map(|it| Some((it, teammate(it)?)));
+        let pairs: Vec<_> = pairs.collect();
+        world.network.tcp_cuts.extend(&pairs);
         let began = world.time.now;
         for &(host, _) in &pairs {
             world.run_until("the link is down", 30 * SECOND, |world| {

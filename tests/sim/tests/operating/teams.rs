@@ -142,8 +142,10 @@ fn restarts_and_an_outage_change_no_team() {
         world.hosts.iter_mut().for_each(|it| it.down_grace = 30 * SECOND);
         start_with_teams(world, 3);
         for host in 3..7 {
+            let before = teams(world);
             join(world, host);
-            settle(world);
+            let after = teams(world);
+            assert!(before.iter().all(|(name, team)| after[name] == *team), "{after:?}");
         }
         let before = teams(world);
         for host in [1, 6] {
