@@ -151,6 +151,8 @@ pub struct Gossip {
     locator_conflict: Option<LocatorConflict>,
     /// A member before 0.7.0 would make the cluster give up its teams, and copy most of its data.
     requires_teams: bool,
+    /// The cluster has retired this node, and has not stored its return.
+    is_retired: bool,
     cluster_names: ClusterNames,
     /// `None` unless the caller has set them: this node then compares none, as older releases do.
     passwords: Option<Passwords>,
@@ -253,6 +255,7 @@ impl Gossip {
             locator_request: LocatorRequest::exactly(Locator::plain()),
             locator_conflict: None,
             requires_teams: false,
+            is_retired: false,
             cluster_names: ClusterNames::default(),
             passwords: None,
             refused: None,

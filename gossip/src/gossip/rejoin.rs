@@ -210,12 +210,22 @@ impl Gossip {
         rejects_cluster
     }
 
+    /// Sets whether the cluster does without this node.
+    #[doc(hidden)]
+    pub fn set_own_retirement(&mut self, is_retired: bool) {
+        self.is_retired = is_retired;
+    }
+
     /// Whether the update is about a node that returns with stored entries, which the cluster
     /// neither waited for nor abandoned. This node then serves from an older roster, and would
     /// overwrite them. Elections protect a durable voter's entries, but only from a node that has
     /// resumed its own votes: any other may serve in a new era.
     pub(super) fn has_resumed_without_member(&self, update: &Member) -> bool {
         if update.stores_votes() && self.resumed_as_voter && !self.resumed_as_only_member {
+            return false;
+        }
+        // A retired node serves nothing, and has missed the joins since its retirement.
+        if self.is_retired {
             return false;
         }
         let comes_back =

@@ -1154,6 +1154,9 @@ LATE_RETURN = operating("retirement::a_returning_member")
 CACHE_LOSS = operating("retirement::a_cache_that_loses")
 
 RETIREMENT = [
+    Mutant("a retired node refuses members that it does not know", "gossip/src/gossip/rejoin.rs",
+           "if self.is_retired {", "if self.is_retired && false {",
+           operating("retirement::a_retired_node_does_not_refuse")),
     Mutant("a member is retired within the grace period", RETIREMENT_PROPOSER,
            "state.is_past_grace(member) ||", "true ||",
            operating("retirement::a_member_is_not_retired_within")),

@@ -133,6 +133,7 @@ impl NodeState {
         retirements.void_for = are_older.then_some(gossip.me().id);
         let retired = gossip.members().filter(|it| retirements.is_retired(it));
         gossip.set_retired(retired.map(|it| it.id).collect());
+        gossip.set_own_retirement(!retirements.is_full_member(gossip.me()));
         if std::mem::take(&mut retirements.has_new_records)
             && self.members().all(|it| it.state.is_live() || !self.counts_toward_majority(it))
         {

@@ -400,6 +400,34 @@ fn a_leader_returns_after_all_its_followers_were_replaced() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_retired_node_does_not_refuse_a_later_member_that_restarts() {
+    for_seeds("a_retired_node_does_not_refuse_a_later_member_that_restarts", SEEDS, |seed| {
+        let world = &mut cluster(seed, Kind::Store, Persistence::Keys, 3);
+        partition(world, &[0]);
+        join(world, 3);
+        await_retirement(world, &[1, 2, 3], 0);
+        // Node 1 tells node 0 of its retirement.
+        world.network.heal();
+        partition(world, &[0, 1]);
+        join(world, 4);
+        await_retirement(world, &[2, 3, 4], 1);
+        world.run_until("it knows", LONG, |world| world.has_logged(0, "node-0 is retired"));
+        write_keys(world, 4);
+        (1..5).for_each(|host| world.kill(host));
+        world.checkers.forget_leaders();
+        world.network.heal();
+        for host in [4, 3, 2] {
+            world.start(host, &StartMode::Join((0..5).collect()));
+            world.run(2 * SECOND);
+        }
+        assert_eq!(world.running(), [0, 2, 3, 4]);
+        world.settle(2 * LONG);
+        assert_keys(world, 4);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn all_retired_members_together_are_no_quorum() {
     for_seeds("all_retired_members_together_are_no_quorum", SEEDS, |seed| {
         let kind = [Kind::Store, Kind::Cache][seed as usize % 2];
