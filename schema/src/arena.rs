@@ -42,7 +42,7 @@ impl Arena {
     /// Returns to the start of the chunk, which is in the CPU cache, if all its slices are dropped.
     #[inline]
     pub(crate) fn rewind(&mut self) {
-        let _ = self.chunk.try_reclaim(CHUNK_BYTES);
+        _ = self.chunk.try_reclaim(CHUNK_BYTES);
     }
 
     /// Writes to all of the next chunk, so that its cache misses overlap. Each slice would wait for
