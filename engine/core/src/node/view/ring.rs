@@ -83,7 +83,7 @@ impl RingTracker {
             ring.replication_factor =
                 ring.replication_factor.max(usize::from(member.copies).min(VOTERS_MAX));
             ring.restarting.extend((restarting || state.is_inactive(id)).then_some(id));
-            ring.candidates.push(candidate(member));
+            ring.candidates.push(Candidate { id, ..candidate(member) });
         }
         if ring.candidates.is_empty() {
             ring.replication_factor = usize::from(state.gossip.me().copies).clamp(1, VOTERS_MAX);
