@@ -1,9 +1,8 @@
 //! Creates and deletes users and changes a setting, through any running node. Logins at every node
 //! check that no acknowledged change is undone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use piccolo_core::lease_grants::LEASE;
 use piccolo_schema::time::Moment;
 
 use crate::client::Expected;
@@ -56,8 +55,6 @@ pub(super) struct Administrator {
     /// The isolated nodes cannot tell themselves from a majority of which one node has restarted.
     /// They accept changes, as "Limits" in `docs/internals/retirement.md` explains.
     pub(super) spares_isolated_hosts: bool,
-    /// Until when each such node may have a lease on outdated users.
-    spared_until: BTreeMap<usize, Moment>,
     users: Vec<UserState>,
     sent_value_count: usize,
     acknowledged_value: Option<usize>,
@@ -82,9 +79,6 @@ impl Administrator {
         }
         if self.users.is_empty() || isolated.iter().any(|it| self.unaware_hosts.contains(it)) {
             self.unaware_hosts.extend(isolated);
-        }
-        if self.spares_isolated_hosts {
-            self.spared_until.extend(isolated.iter().map(|it| (*it, world.time.now + LEASE)));
         }
         let host = world.pick(&running);
         let is_isolated = isolated.contains(&host);
@@ -197,8 +191,7 @@ impl Administrator {
         let users = instance.shared[0].users();
         // A node without a lease answers AUTH from the users that it knows, and holds the GET.
         let may_lack_users = users.confirmed_until() <= instance.clock(sent).moment
-            || users.table_to_store().is_none() && self.unaware_hosts.contains(&host)
-            || self.spared_until.get(&host).is_some_and(|until| sent < *until);
+            || users.table_to_store().is_none() && self.unaware_hosts.contains(&host);
         self.requests.push(Request { operation, client, sent, is_isolated, may_lack_users });
     }
 
@@ -239,11 +232,6 @@ impl Administrator {
             return findings.count("failed changes", 1);
         }
         self.error = None;
-        if request.is_isolated && self.spares_isolated_hosts {
-            // It was sent before the hosts were spared. Their table may replace the members'.
-            self.users.fill(UserState::MaybeDeleted);
-            return findings.count("changes that may lose others without directories", 1);
-        }
         findings.require(!request.is_isolated, || format!("isolated quorum: {context}"));
         match request.operation {
             Operation::Create(user) => self.users[user] = UserState::Created,
