@@ -121,3 +121,28 @@ fn during_growth_only_the_first_node_is_ready_and_status_is_not_ok() {
         settle_and_assert_ok(&mut world);
     });
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_restarted_node_is_no_owner_while_it_joins() {
+    for_seeds("a_restarted_node_is_no_owner_while_it_joins", SEEDS, |seed| {
+        let world = &mut cluster_with_spares(seed, 4, 0);
+        world.terminate(3);
+        world.drain(&[3]);
+        // It gossips, but cannot learn the leaders of the slots.
+        world.network.tcp_cuts.extend((0..3).flat_map(|host| [(host, 3), (3, host)]));
+        world.start(3, &StartMode::Join(vec![0]));
+        world.run(3 * SECOND);
+        let joiner = world.instance(3).node.me();
+        let is_owner = |world: &mut World| {
+            let placement = &world.instance(0).node.target().placement;
+            Slot::all().any(|slot| placement.owners(slot).contains(&joiner))
+        };
+        let seen = world.instance(0).node.members().find(|it| it.id == joiner).map(|it| it.said);
+        assert_eq!(seen, Some(piccolo_gossip::State::Joining));
+        assert!(!is_owner(world));
+        world.network.heal();
+        world.settle(60 * SECOND);
+        assert!(is_owner(world));
+    });
+}
