@@ -1038,6 +1038,7 @@ CACHE = [
            operating("cache::a_second_process_under_the_name")),
 ]
 
+USER_QUORUM = "engine/core/src/register/replica/quorum.rs"
 CACHE_STATE = [
     Mutant("a cache commits in parallel",
            SHARD + "features/transactions/leader/parallel_commit.rs",
@@ -1096,7 +1097,7 @@ CACHE_STATE = [
     Mutant("a node without its lease keeps tracking", SHARD + "features/messaging/leader.rs",
            "|| env.context.lacks_cache_lease()", "",
            operating("cache_state::client_side_caches_drop_the_keys_of")),
-    Mutant("half of a cache changes users", "engine/core/src/register/replica/quorum.rs",
+    Mutant("half of a cache changes users", USER_QUORUM,
            "list.len() / 2 + 1", "list.len().div_ceil(2)",
            operating("cache_state::neither_half_deletes")),
     Mutant("older libraries replace a copy", SHARD + "features/scripts/leader/code_copy.rs",
@@ -1164,8 +1165,14 @@ RETIREMENT = [
            "it.short == 0", "it.short == it.short",
            operating("retirement::a_member_is_not_retired_while")),
     Mutant("a store retires members without leading all slots", RETIREMENT_PROPOSER,
-           "it.led)).sum::<u32>() == u32", "it.led)).sum::<u32>() <= u32",
+           "    state.reaches_all_leaders()", "    (state.reaches_all_leaders() || true)",
            operating("retirement::a_majority_without")),
+    Mutant("an empty namesake votes on the users", USER_QUORUM,
+           "self.voters.reaches_all_leaders &&", "true &&",
+           operating("retirement::an_empty_namesake")),
+    Mutant("a restarted node without a directory never votes beside an absent one", USER_QUORUM,
+           "self.voters.reaches_all_leaders &&", "false &&",
+           operating("retirement::users_change_after")),
     Mutant("half of a cache retires the other half", RETIREMENT_PROPOSER,
            "with_majority(member.id, now)", "with_majority(member.id, now) || true",
            operating("retirement::halves")),
@@ -1202,6 +1209,9 @@ RETIREMENT = [
            operating("the_query_waits_for_a_node")),
     Mutant("a return takes effect before it is stored", "engine/core/src/users/stored_settings.rs",
            "matches!(change, SettingsChange::Record(_))", "{ _ = change; false }", LATE_RETURN),
+    Mutant("a joining instance takes its name's position on the ring", NODE + "view/ring.rs",
+           "Candidate { id, ..candidate(member) }", "candidate(member)",
+           operating("members::a_restarted_node_is_no_owner")),
     Mutant("a retired member gets slots", NODE + "view/ring.rs",
            "state.retirements.is_full_member(it)", "it.id.is_some()", LATE_RETURN),
     Mutant("a cache admits a retired member", "engine/core/src/cache/replica/vote.rs",

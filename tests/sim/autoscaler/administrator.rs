@@ -53,8 +53,8 @@ pub(super) struct Administrator {
     pub(super) changes_users: bool,
     pub(super) changes_setting: bool,
     /// The isolated nodes cannot tell themselves from a majority of which one node has restarted.
-    /// They accept changes, as "Limits" in `docs/internals/retirement.md` explains.
-    pub(super) spares_isolated_hosts: bool,
+    /// They accept changes of settings, as "Limits" in `docs/internals/retirement.md` explains.
+    pub(super) spares_isolated_settings: bool,
     users: Vec<UserState>,
     sent_value_count: usize,
     acknowledged_value: Option<usize>,
@@ -82,10 +82,10 @@ impl Administrator {
         }
         let host = world.pick(&running);
         let is_isolated = isolated.contains(&host);
-        let is_spared = is_isolated && self.spares_isolated_hosts;
-        if world.time.chance(CHANGE_CHANCE) && !self.is_changing(is_isolated) && !is_spared {
+        let is_spared = is_isolated && self.spares_isolated_settings;
+        if world.time.chance(CHANGE_CHANCE) && !self.is_changing(is_isolated) {
             let is_of_users = world.time.chance(0.6);
-            if if is_of_users { self.changes_users } else { self.changes_setting } {
+            if if is_of_users { self.changes_users } else { self.changes_setting && !is_spared } {
                 self.change(world, host, is_of_users, is_isolated);
             }
         }

@@ -284,7 +284,7 @@ impl Group {
         let host = self.install(name, preferred_host, drive);
         if is_cut_off {
             self.findings.count("returns behind a partition", 1);
-            self.administrator.spares_isolated_hosts |=
+            self.administrator.spares_isolated_settings |=
                 !self.setup.has_directories() && !self.isolated.is_empty();
             self.isolated.push(host);
         } else {
@@ -299,7 +299,7 @@ impl Group {
             self.findings.count("returns from isolation", self.isolated.len() as u64);
         }
         self.members.append(&mut self.isolated);
-        self.administrator.spares_isolated_hosts = false;
+        self.administrator.spares_isolated_settings = false;
         self.apply_faults();
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use piccolo_gossip::{Gossip, Member, NodeReport, State};
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
 use super::cache::NodeCache;
@@ -59,6 +59,17 @@ impl NodeState {
 
     pub(super) fn node_reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
         std::iter::once((self.me(), &self.reports.own_report)).chain(self.reports.peer_reports())
+    }
+
+    /// The reports of this node and of the peers that answer it.
+    pub(super) fn current_reports(&self) -> impl Iterator<Item = &NodeReport> {
+        let is_current = |id| id == self.me() || self.has_recent_reply(id);
+        self.node_reports().filter(move |(id, _)| is_current(*id)).map(|(_, report)| report)
+    }
+
+    /// Whether this node and the peers that answer it lead every slot.
+    pub(super) fn reaches_all_leaders(&self) -> bool {
+        self.current_reports().map(|it| u32::from(it.led)).sum::<u32>() == u32::from(Slot::COUNT)
     }
 
     pub(super) fn report_of(&self, node: NodeId) -> Option<&NodeReport> {

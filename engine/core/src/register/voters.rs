@@ -68,6 +68,8 @@ pub(crate) struct Voters {
     pub(crate) has_old_member: bool,
     /// The node knows no slot's leader, so it only exchanges tables, and has no lease.
     pub(crate) awaits_leader: bool,
+    /// The nodes that answer this one lead every slot.
+    pub(crate) reaches_all_leaders: bool,
     /// Some other member advertises a table.
     pub(crate) has_table: bool,
 }

@@ -502,3 +502,53 @@ fn a_retired_member_recovers_the_cluster_once_all_others_are_removed() {
         write_keys(world, 0);
     });
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn an_empty_namesake_and_a_cut_off_node_cannot_bring_back_a_deleted_user() {
+    let name = "an_empty_namesake_and_a_cut_off_node_cannot_bring_back_a_deleted_user";
+    for_seeds(name, SEEDS, |seed| {
+        let kind = [Kind::Store, Kind::Cache][seed as usize % 2];
+        let world = &mut cluster(seed, kind, Persistence::Nothing, 3);
+        call_until(world, 0, "ACL SETUSER app on >secret", is_ok);
+        partition(world, &[0]);
+        join(world, 3);
+        await_retirement(world, &[1, 2, 3], 0);
+        assert_eq!(call(world, 1, "ACL DELUSER app"), Value::Integer(1));
+        world.kill(1);
+        join(world, 4);
+        await_retirement(world, &[2, 3, 4], 1);
+        world.network.heal();
+        partition(world, &[0, 1]);
+        join(world, 1);
+        world.run(10 * SECOND);
+        assert!(!is_ok(&call(world, 0, "ACL SETUSER other on")));
+        world.network.heal();
+        world.settle(LONG);
+        world.run(2 * SECOND);
+        assert!((0..5).all(|host| !is_ok(&call(world, host, "AUTH app secret"))));
+        call_until(world, 1, "ACL SETUSER other on", is_ok);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn users_change_after_a_restart_without_a_directory_beside_a_dead_member() {
+    let name = "users_change_after_a_restart_without_a_directory_beside_a_dead_member";
+    for_seeds(name, 0..3, |seed| {
+        let kind = [Kind::Store, Kind::Cache, Kind::SingleReplicas][seed as usize % 3];
+        let world = &mut cluster(seed, kind, Persistence::Nothing, 3);
+        call_until(world, 0, "ACL SETUSER app on >secret", is_ok);
+        world.kill(0);
+        world.run(10 * SECOND);
+        world.terminate(1);
+        world.run_until("it has stopped", LONG, |world| !world.running().contains(&1));
+        join(world, 1);
+        world.run(10 * SECOND);
+        for host in [1, 2] {
+            assert!(is_ok(&call(world, host, "AUTH app secret")));
+            assert!(is_ok(&call(world, host, "SET k v")));
+            assert!(is_ok(&call(world, host, &format!("ACL SETUSER user{host} on"))));
+        }
+    });
+}

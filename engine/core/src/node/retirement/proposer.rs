@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use piccolo_gossip::{Member, NodeReport};
-use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::is_absent;
@@ -139,7 +139,7 @@ fn is_unneeded(
     if !is_quorum(seen.map(|it| it.state.is_live() && is_current(it.id)), Tie::WonByLowestName) {
         return false;
     }
-    let reports = || state.node_reports().filter(|(id, _)| is_current(*id)).map(|(_, it)| it);
+    let reports = || state.current_reports();
     let is_done = |it: &NodeReport| it.left == 0 && it.missing_replicas == 0;
     // With fewer nodes than replicas, no slot ever has all of them.
     let is_as_large_as_before = || {
@@ -147,6 +147,6 @@ fn is_unneeded(
             && state.slot_holders(now).filter(|it| it.state.is_live()).count() < replicas
             && state.target.settled
     };
-    reports().map(|it| u32::from(it.led)).sum::<u32>() == u32::from(Slot::COUNT)
+    state.reaches_all_leaders()
         && (reports().all(|it| it.short == 0) || is_as_large_as_before() && reports().all(is_done))
 }

@@ -68,9 +68,18 @@ impl<V: Value> Replica<V> {
         } else if self.stores_vote {
             self.stored_vote.map(|vote| vote.voter)
         } else {
-            // The live members tell it what its previous instance has promised and accepted.
-            (!self.awaits_first_answers(now)).then_some(VoterId::IN_MEMORY)
+            self.has_recovered_vote(now).then_some(VoterId::IN_MEMORY)
         }
+    }
+
+    /// Whether a node without a directory has learned what its previous instance may have accepted.
+    /// Its first lease shows that, since a quorum has granted that lease without its vote.
+    ///
+    /// If one node of three restarts while another is down, no such quorum exists. Only one side of
+    /// a partition can lead all slots, so the live members of that side suffice too.
+    fn has_recovered_vote(&self, now: Moment) -> bool {
+        self.confirmed_until > Moment(0)
+            || self.voters.reaches_all_leaders && !self.awaits_first_answers(now)
     }
 
     fn list_value<T: Ord + Copy + Default>(
