@@ -62,14 +62,15 @@ impl NodeState {
     }
 
     /// The reports of this node and of the peers that answer it.
-    pub(super) fn current_reports(&self) -> impl Iterator<Item = &NodeReport> {
-        let is_current = |id| id == self.me() || self.has_recent_reply(id);
-        self.node_reports().filter(move |(id, _)| is_current(*id)).map(|(_, report)| report)
+    pub(super) fn current_reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
+        self.node_reports().filter(|(id, _)| *id == self.me() || self.has_recent_reply(*id))
     }
 
-    /// Whether this node and the peers that answer it lead every slot.
-    pub(super) fn reaches_all_leaders(&self) -> bool {
-        self.current_reports().map(|it| u32::from(it.led)).sum::<u32>() == u32::from(Slot::COUNT)
+    /// The nodes that lead slots, if this node and the peers that answer it lead every slot.
+    pub(super) fn all_leaders(&self) -> Option<Vec<NodeId>> {
+        let leaders = || self.current_reports().filter(|(_, report)| report.led > 0);
+        let led: u32 = leaders().map(|(_, report)| u32::from(report.led)).sum();
+        (led == u32::from(Slot::COUNT)).then(|| leaders().map(|(id, _)| id).collect())
     }
 
     pub(super) fn report_of(&self, node: NodeId) -> Option<&NodeReport> {

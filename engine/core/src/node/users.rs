@@ -107,7 +107,7 @@ impl Node {
             dead: with_users().filter(|it| !it.state.is_live()).map(|member| member.id).collect(),
             has_old_member: expected.any(|member| member.features & USERS == 0),
             awaits_leader: false,
-            reaches_all_leaders: self.state.reaches_all_leaders(),
+            all_leaders: self.state.all_leaders().unwrap_or_default(),
             has_table: holders.any(|it| it.id != me && it.features & HAS_USER_TABLE != 0),
         };
         if users.voters.as_ref() != Some(&voters) {

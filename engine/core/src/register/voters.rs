@@ -68,8 +68,8 @@ pub(crate) struct Voters {
     pub(crate) has_old_member: bool,
     /// The node knows no slot's leader, so it only exchanges tables, and has no lease.
     pub(crate) awaits_leader: bool,
-    /// The nodes that answer this one lead every slot.
-    pub(crate) reaches_all_leaders: bool,
+    /// The nodes that lead slots; empty unless this node hears from the leader of every slot.
+    pub(crate) all_leaders: Vec<NodeId>,
     /// Some other member advertises a table.
     pub(crate) has_table: bool,
 }

@@ -139,7 +139,7 @@ fn is_unneeded(
     if !is_quorum(seen.map(|it| it.state.is_live() && is_current(it.id)), Tie::WonByLowestName) {
         return false;
     }
-    let reports = || state.current_reports();
+    let reports = || state.current_reports().map(|(_, report)| report);
     let is_done = |it: &NodeReport| it.left == 0 && it.missing_replicas == 0;
     // With fewer nodes than replicas, no slot ever has all of them.
     let is_as_large_as_before = || {
@@ -147,6 +147,6 @@ fn is_unneeded(
             && state.slot_holders(now).filter(|it| it.state.is_live()).count() < replicas
             && state.target.settled
     };
-    state.reaches_all_leaders()
+    state.all_leaders().is_some()
         && (reports().all(|it| it.short == 0) || is_as_large_as_before() && reports().all(is_done))
 }

@@ -75,11 +75,14 @@ impl<V: Value> Replica<V> {
     /// Whether a node without a directory has learned what its previous instance may have accepted.
     /// Its first lease shows that, since a quorum has granted that lease without its vote.
     ///
-    /// If one node of three restarts while another is down, no such quorum exists. Only one side of
-    /// a partition can lead all slots, so the live members of that side suffice too.
+    /// If one node of three restarts while another is down, no such quorum exists. So it also
+    /// suffices to have the tables of nodes that lead every slot. With several replicas, only one
+    /// side of a partition has such nodes.
     fn has_recovered_vote(&self, now: Moment) -> bool {
-        self.confirmed_until > Moment(0)
-            || self.voters.reaches_all_leaders && !self.awaits_first_answers(now)
+        let leaders = &self.voters.all_leaders;
+        let has_heard_leaders =
+            !leaders.is_empty() && leaders.iter().all(|it| self.confirmation_by(*it) > Moment(0));
+        self.confirmed_until > Moment(0) || has_heard_leaders && !self.awaits_first_answers(now)
     }
 
     fn list_value<T: Ord + Copy + Default>(

@@ -55,6 +55,8 @@ pub(super) struct Cluster<V: Value = Users> {
     pub(super) cut: BTreeSet<usize>,
     /// The senders and receivers between which messages about users are lost, but no gossip.
     pub(super) broken_links: BTreeSet<(usize, usize)>,
+    /// The nodes that every node takes for the leaders of all slots.
+    pub(super) leaders: Vec<usize>,
     /// The chance per step that a packet arrives, or a disk finishes its write.
     pub(super) speed: f64,
     pub(super) stalled_disks: BTreeSet<usize>,
@@ -108,6 +110,7 @@ impl<V: Value> Cluster<V> {
             request_count: 0,
             cut: BTreeSet::new(),
             broken_links: BTreeSet::new(),
+            leaders: Vec::new(),
             speed: 1.0,
             stalled_disks: BTreeSet::new(),
             are_table_writes_failing: false,
@@ -223,6 +226,7 @@ impl<V: Value> Cluster<V> {
             voters.has_table |= has_table && member.may_serve();
             voters.members.insert(index.to_string(), member);
         }
+        voters.all_leaders = self.leaders.iter().map(|it| self.members[*it].id).collect();
         voters.has_three =
             voters.members.values().filter(|it| it.presence != Presence::Departed).count() >= 3;
         self.replicas[at].set_voters(voters, self.now);

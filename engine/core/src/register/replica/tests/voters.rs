@@ -61,6 +61,22 @@ fn a_node_that_has_lost_its_table_forms_no_majority_with_a_stale_one() {
 }
 
 #[test]
+fn a_node_without_a_directory_votes_once_it_has_the_table_of_all_leaders() {
+    let mut cluster = with_user(3, |it| it.has_disk = false);
+    cluster.cut = [2].into();
+    add(&mut cluster, 0, "v");
+    cluster.cut = [0].into();
+    cluster.restart(1);
+    for leaders in [vec![], vec![0, 2]] {
+        cluster.leaders = leaders;
+        assert_refuses(&mut cluster, 2);
+        assert!((0..3).all(|at| !cluster.serves(at, "u")));
+    }
+    cluster.leaders = vec![2];
+    add(&mut cluster, 2, "w");
+}
+
+#[test]
 fn a_promise_that_is_not_stored_does_not_count() {
     let mut cluster = with_user(3, |_| {});
     cluster.stalled_disks = [0, 1].into();
