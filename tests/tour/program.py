@@ -20,7 +20,7 @@ BUILD = (
     "-p piccolo-sim --features few-slots --bin scenario"
 )
 SOURCES = ["Cargo.*", "tests/tour/build.toml", "tests/sim"]
-SOURCES += ["engine", "gossip", "os", "ring", "schema", "script"]
+SOURCES += ["common", "engine", "gossip", "ring", "schema"]
 SOURCES += [":!*.md", ":!engine/src", ":!engine/cli"]
 
 

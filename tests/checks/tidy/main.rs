@@ -69,13 +69,13 @@ const UNSAFE_FILES: &[&str] = &[
     "engine/store/src/buckets.rs",
     "engine/store/src/prefetch.rs",
     "engine/store/src/raw.rs",
-    "os/src/libc_calls.rs",
-    "os/src/linux/memory.rs",
-    "os/src/linux/scheduler.rs",
-    "os/src/portable/memory.rs",
-    "os/src/tests/memory.rs",
-    "script/src/luau/stack.rs",
-    "script/src/luau/state.rs",
+    "common/os/src/libc_calls.rs",
+    "common/os/src/linux/memory.rs",
+    "common/os/src/linux/scheduler.rs",
+    "common/os/src/portable/memory.rs",
+    "common/os/src/tests/memory.rs",
+    "engine/script/src/luau/stack.rs",
+    "engine/script/src/luau/state.rs",
 ];
 
 /// The folders of the sans-IO crates: no clock, no socket, no thread.
@@ -83,12 +83,12 @@ const PURE: &[&str] = &[
     "schema",
     "ring",
     "gossip",
-    "script",
-    "http",
-    "engine/text",
-    "engine/resp",
+    "common/http",
+    "common/text",
+    "common/resp",
     "engine/json",
     "engine/rdb",
+    "engine/script",
     "engine/store",
     "engine/wal",
     "engine/command",
@@ -144,8 +144,7 @@ fn crates_have_only_the_allowed_dependencies() {
 fn pure_crates_depend_on_nothing_that_does_io() {
     let metadata = cargo_metadata();
     let driver = ["mio", "socket2", "tokio", "hyper", "hyper-util", "core_affinity", "signal-hook"];
-    let pure =
-        PURE.iter().map(|folder| format!("piccolo-{}", folder.trim_start_matches("engine/")));
+    let pure = PURE.iter().map(|folder| format!("piccolo-{}", folder.rsplit('/').next().unwrap()));
     let pure: Vec<String> = pure.collect();
     let mut seen = 0;
     for package in metadata["packages"].as_array().unwrap() {

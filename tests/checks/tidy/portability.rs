@@ -15,13 +15,13 @@ const PROC_READERS: [&str; 4] = [
     "engine/src/admin/metrics/process.rs",
     "engine/src/config/resolve.rs",
     "engine/src/io/cgroup.rs",
-    "program/src/process_list.rs",
+    "common/program/src/process_list.rs",
 ];
 
 #[test]
 fn calls_that_only_linux_has_are_in_the_os_crate() {
     let mut files = product_files();
-    files.retain(|file| !file.path.starts_with("os/src/linux"));
+    files.retain(|file| !file.path.starts_with("common/os/src/linux"));
     report(&files, |_, text| {
         let names: Vec<&str> = LINUX_NAMES.split(' ').filter(|name| text.contains(name)).collect();
         code_lines(text)
@@ -38,7 +38,7 @@ fn the_product_reads_proc_through_the_os_crate() {
     let mut files = product_files();
     files.retain(|file| {
         let path = file.path.as_str();
-        let is_exempt = path.starts_with("os/src/linux") || PROC_READERS.contains(&path);
+        let is_exempt = path.starts_with("common/os/src/linux") || PROC_READERS.contains(&path);
         !is_exempt && !file.is_test() && !path.starts_with("tests/")
     });
     report(&files, |_, text| {

@@ -1,4 +1,4 @@
-//! Runs scripts for the checks of `script/`, and checks what must hold after any script.
+//! Runs scripts for the checks of `engine/script`, and checks what must hold after any script.
 
 use std::cell::RefCell;
 
