@@ -150,7 +150,7 @@ stage_book() {
   need "$mdbook" chromium node
   "$mdbook" build --dest-dir "$target/book"
   python3 -m tests.checks.book_links "$target/book"
-  NODE_PATH=$PICCOLO_NODE_MODULES node tests/system/browser/book.js "$target/book"
+  NODE_PATH=$PICCOLO_NODE_MODULES node tests/suites/browser/book.js "$target/book"
 }
 
 stage public-api always cargo "released items stay compatible, and new internal ones are hidden"
@@ -222,16 +222,16 @@ stage_system() { run_system_tests "${DATA_TESTS[@]/#/--skip=}"; }
 stage system-data 1 nodes "the Rust tests of disks, restarts, backups, import and export (root)"
 stage_system_data() { run_system_tests "${DATA_TESTS[@]}"; }
 
-stage rest 5 nodes "tests/system/rest: the REST API on real nodes"
+stage rest 5 nodes "tests/suites/rest: the REST API on real nodes"
 stage_rest() {
   if [ "$full" = yes ]; then export PICCOLO_FULL=1 PYTEST_ADDOPTS=-s; fi
-  pytest tests/system/rest
+  pytest tests/suites/rest
 }
 
 stage verify 10 nodes "the models of verify, and loadgen's reports in Chromium"
 stage_verify() {
   need redis-server chromium node
-  pytest tests/system/loadgen
+  pytest tests/suites/loadgen
 }
 
 stage local-reads 9 nodes "no stale read at followers or in a cache during faults (root)"
@@ -239,58 +239,58 @@ stage_local_reads() {
   need_root
   need cc ip
   if [ "$full" = yes ]; then export PICCOLO_FULL=1; fi
-  pytest -s tests/system/load/test_local_reads.py tests/system/load/test_cache.py
+  pytest -s tests/suites/load/test_local_reads.py tests/suites/load/test_cache.py
 }
 
-stage guide 9 nodes "tests/system/guide: the examples of the guide (root)"
+stage guide 9 nodes "tests/suites/guide: the examples of the guide (root)"
 stage_guide() {
   need_root
   need "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
-  pytest tests/system/guide
+  pytest tests/suites/guide
 }
 
-stage follow 7 nodes "tests/system/follow: import --follow and --verify from Redis and Valkey"
+stage follow 7 nodes "tests/suites/follow: import --follow and --verify from Redis and Valkey"
 stage_follow() {
   need redis-server "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
   if [ "$full" = yes ]; then
     need_root
     export PICCOLO_FOLLOW_KEYS=1000000 PYTEST_ADDOPTS=-s
   fi
-  pytest tests/system/follow
+  pytest tests/suites/follow
 }
 
-stage move-out 12 nodes "tests/system/move_out: import --follow from Piccolo, under faults"
+stage move-out 12 nodes "tests/suites/move_out: import --follow from Piccolo, under faults"
 stage_move_out() {
   need "$PICCOLO_VALKEY"
   if [ "$full" = yes ]; then export PICCOLO_MOVE_RUNS=100; fi
-  pytest -s tests/system/move_out
+  pytest -s tests/suites/move_out
 }
 
-stage backup-storage 8 nodes "tests/system/backup_storage: backups in S3, directories and pipes"
+stage backup-storage 8 nodes "tests/suites/backup_storage: backups in S3, directories and pipes"
 stage_backup_storage() {
   need curl openssl "$PICCOLO_WEED"
-  pytest tests/system/backup_storage
+  pytest tests/suites/backup_storage
 }
 
 stage power-cuts 9 nodes "power cuts, full and lost disks on ext4 (root)"
-stage_power_cuts() { pytest_with_mounts tests/system/power_cuts; }
+stage_power_cuts() { pytest_with_mounts tests/suites/power_cuts; }
 
 stage administration 10 nodes "SWAPDB, TLS suites, syslog, signals and the entry point (root)"
 stage_administration() {
   need openssl setpriv ip
-  pytest_with_mounts tests/system/administration
+  pytest_with_mounts tests/suites/administration
 }
 
 stage rdb-file 8 nodes "saves of dump.rdb: Redis' routines, kills and full disks (root)"
 stage_rdb_file() {
   need redis-cli redis-server "$PICCOLO_REDIS_7_4" "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY_9_0" \
     "$PICCOLO_VALKEY"
-  pytest_with_mounts tests/system/rdb_file
+  pytest_with_mounts tests/suites/rdb_file
 }
 
 stage module-types 11 nodes "documents and Bloom filters against models, under faults (root)"
 stage_module_types() {
-  pytest_with_mounts tests/system/module_types --ignore tests/system/module_types/test_upgrade.py
+  pytest_with_mounts tests/suites/module_types --ignore tests/suites/module_types/test_upgrade.py
 }
 
 stage memory-limit 8 nodes "1 GB of writes and restarts within a cgroup's 256 MiB (root)"
@@ -299,7 +299,7 @@ stage_memory_limit() {
   need_root
   local cases=(--nodes 1 --value-bytes 50000 --large-megabytes 8)
   [ "$full" = no ] || cases=()
-  python3 -m tests.system.load.memory_limit "${cases[@]}"
+  python3 -m tests.suites.load.memory_limit "${cases[@]}"
 }
 
 # released_program COMMIT prints the path of that release's piccolo, which is built once.
@@ -324,22 +324,22 @@ stage_upgrade() {
     PICCOLO_RELEASED=$(released_program "${release#*:}")
     export PICCOLO_RELEASED PICCOLO_RELEASED_VERSION=${release%:*}
     run_test system --ignored --nocapture --test-threads=1 upgrade::
-    pytest tests/system/rest -k released
-    pytest tests/system/guide/test_settings.py -k an_upgrade
+    pytest tests/suites/rest -k released
+    pytest tests/suites/guide/test_settings.py -k an_upgrade
     [ "$PICCOLO_RELEASED_VERSION" = 0.1.0 ] ||
-      python3 -m tests.system.load.transactions --released "$PICCOLO_RELEASED" \
+      python3 -m tests.suites.load.transactions --released "$PICCOLO_RELEASED" \
         --kills 0 --outages 0 --joins 0
     [[ $PICCOLO_RELEASED_VERSION = 0.[12].0 ]] ||
-      python3 -m tests.system.load.mixed_cluster "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION" \
+      python3 -m tests.suites.load.mixed_cluster "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION" \
         --local-reads
     [[ $PICCOLO_RELEASED_VERSION = 0.[123].0 ]] ||
-      python3 -m tests.system.load.downgrade "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION"
+      python3 -m tests.suites.load.downgrade "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION"
     [[ $PICCOLO_RELEASED_VERSION = 0.[1234].0 ]] ||
-      pytest_with_mounts tests/system/module_types/test_upgrade.py
-    pytest tests/system/move_out -k released
+      pytest_with_mounts tests/suites/module_types/test_upgrade.py
+    pytest tests/suites/move_out -k released
     # The last release that derives no memory limit from its cgroup.
     [ "$PICCOLO_RELEASED_VERSION" != 0.3.0 ] ||
-      python3 -m tests.system.load.memory_limit --released "$PICCOLO_RELEASED" \
+      python3 -m tests.suites.load.memory_limit --released "$PICCOLO_RELEASED" \
         --nodes --large-megabytes
   done
 }
@@ -375,88 +375,88 @@ stage_import() {
 stage pods 2 nodes "--stateful-set with a stand-in for the API; scaling only with --full"
 stage_pods() {
   need openssl
-  pytest tests/system/pods/test_startup.py
-  if [ "$full" = yes ]; then pytest tests/system/pods/test_scaling.py; fi
+  pytest tests/suites/pods/test_startup.py
+  if [ "$full" = yes ]; then pytest tests/suites/pods/test_scaling.py; fi
 }
 
 stage crowds full nodes "thousands of idle and slow clients"
-stage_crowds() { python3 -m tests.system.load.crowds; }
+stage_crowds() { python3 -m tests.suites.load.crowds; }
 
 stage full-cache full nodes "18 million requests on a cache that evicts"
-stage_full_cache() { python3 -m tests.system.load.full_cache; }
+stage_full_cache() { python3 -m tests.suites.load.full_cache; }
 
 stage full-zones full nodes "six nodes in three zones, 70 % full, lose a node and then a zone"
-stage_full_zones() { python3 -m tests.system.load.full_zones; }
+stage_full_zones() { python3 -m tests.suites.load.full_zones; }
 
 stage fault-pairs full nodes "30 minutes of random pairs of faults under loadgen verify (root)"
-stage_fault_pairs() { python3 -m tests.system.load.fault_pairs; }
+stage_fault_pairs() { python3 -m tests.suites.load.fault_pairs; }
 
 stage local-pairs full nodes "10 minutes of such pairs with local reads (root)"
-stage_local_pairs() { python3 -m tests.system.load.fault_pairs --local-reads yes --minutes 10; }
+stage_local_pairs() { python3 -m tests.suites.load.fault_pairs --local-reads yes --minutes 10; }
 
 stage restarts full nodes "traffic, time and memory of nodes that return to 1 GB of data"
 stage_restarts() {
-  python3 -m tests.system.load.restarts
-  python3 -m tests.system.load.restarts --database 16
+  python3 -m tests.suites.load.restarts
+  python3 -m tests.suites.load.restarts --database 16
 }
 
 stage leader-kills full nodes "100 leaders of queues killed under BRPOP load"
-stage_leader_kills() { python3 -m tests.system.load.leader_kills; }
+stage_leader_kills() { python3 -m tests.suites.load.leader_kills; }
 
 stage transactions full nodes "transactions across slots through 100 kills, 50 outages and joins"
 stage_transactions() {
-  python3 -m tests.system.load.transactions --sync always
-  python3 -m tests.system.load.transactions --sync everysec
+  python3 -m tests.suites.load.transactions --sync always
+  python3 -m tests.suites.load.transactions --sync everysec
 }
 
 stage elastic-jobs full nodes "BullMQ across slots while three nodes grow to six and back (root)"
 stage_elastic_jobs() {
   need_root
-  python3 -m tests.system.load.elastic_jobs
+  python3 -m tests.suites.load.elastic_jobs
 }
 
 stage sentinel-jobs full nodes "job queues with Sentinel addresses while their node is killed"
-stage_sentinel_jobs() { python3 -m tests.system.load.sentinel_jobs; }
+stage_sentinel_jobs() { python3 -m tests.suites.load.sentinel_jobs; }
 
 stage sentinel-proxy full nodes "Sentinel clients behind a proxy, and a partition (root)"
 stage_sentinel_proxy() {
   need_root
-  python3 -m tests.system.load.sentinel_proxy
-  python3 -m tests.system.load.sentinel_proxy --sentinel-port --seconds 10
+  python3 -m tests.suites.load.sentinel_proxy
+  python3 -m tests.suites.load.sentinel_proxy --sentinel-port --seconds 10
 }
 
 stage three-machines full nodes "the guide's secured cluster, and clients that verify names (root)"
 stage_three_machines() {
   need_root
-  "$PICCOLO_PYTHON" -m tests.system.packaging.three_machines
+  "$PICCOLO_PYTHON" -m tests.suites.packaging.three_machines
 }
 
 stage installing full nodes "cargo install, packed crates, Debian packages and systemd (root)"
 stage_installing() {
   need_root
-  python3 -m tests.system.packaging.installing
+  python3 -m tests.suites.packaging.installing
 }
 
 stage packing always cpu "what the release command packs and refuses"
-stage_packing() { pytest tests/system/packaging/test_release.py; }
+stage_packing() { pytest tests/suites/packaging/test_release.py; }
 
 stage archive full nodes "the x86-64 release archive, also on glibc 2.28"
 stage_archive() {
   "$PICCOLO_PYTHON" -m deploy.release --arch x86_64
-  python3 -m tests.system.packaging.archives native x86_64
+  python3 -m tests.suites.packaging.archives native x86_64
 }
 
 stage aarch64 full nodes "the aarch64 archive under qemu, beside x86-64 nodes (needs Rust's target)"
 stage_aarch64() {
   need qemu-aarch64
   "$PICCOLO_PYTHON" -m deploy.release
-  python3 -m tests.system.packaging.archives aarch64
+  python3 -m tests.suites.packaging.archives aarch64
 }
 
 stage chart 2 nodes "what the Helm chart renders, and the values that it rejects"
 stage_chart() {
   need "$target/tools/helm/bin/helm" promtool
-  pytest tests/system/packaging/test_chart.py
+  pytest tests/suites/packaging/test_chart.py
 }
 
 stage containers full nodes "the image under Compose and Kubernetes, and the Helm chart (root)"
@@ -465,7 +465,7 @@ stage_containers() {
   need podman containerd catatonit "$target/tools/kubernetes/bin/kubelet"
   local released
   released=$(released_program "${RELEASES[-1]#*:}")
-  python3 -m tests.system.containers --released "${released%/*}"
+  python3 -m tests.suites.containers --released "${released%/*}"
 }
 
 group compat

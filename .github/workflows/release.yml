@@ -38,7 +38,7 @@ jobs:
       - name: Archive
         run: |
           target/python/bin/python3 -m deploy.release --arch "$ARCH" --tag "$GITHUB_REF_NAME"
-          python3 -m tests.system.packaging.archives native
+          python3 -m tests.suites.packaging.archives native
           mkdir "$RUNNER_TEMP/programs"
           tar -xf target/dist/*.tar.gz --strip-components=1 -C "$RUNNER_TEMP/programs"
       - name: Debian packages

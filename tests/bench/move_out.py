@@ -19,7 +19,7 @@ from tests.harness.nodes import Node, Server, cluster, redis_server
 from tests.harness.project import LOADGEN, PICCOLO
 from tests.harness.resp import Refused
 from tests.harness.waiting import PATIENCE, until
-from tests.system.move_out.program import NODE_FLAGS, VALKEY, Move, moving, set_read_only
+from tests.suites.move_out.program import NODE_FLAGS, VALKEY, Move, moving, set_read_only
 
 MILLION = 1_000_000
 DEFAULT_KEYS = {"pause": [MILLION], "memory": [MILLION, 10 * MILLION]}

@@ -8,7 +8,7 @@ Takes the programs from PICCOLO_BIN and PICCOLO_CERIALIZER, by default those of 
 import argparse
 
 from tests.harness import goals
-from tests.system.rest.counters import watch_through_changes
+from tests.suites.rest.counters import watch_through_changes
 
 
 def main() -> None:

@@ -1,6 +1,6 @@
 //! Runs the examples from the pages of the guide, and checks that they behave as described.
 //!
-//! The pages on REST are run by `tests/system/rest/test_guide.py`.
+//! The pages on REST are run by `tests/suites/rest/test_guide.py`.
 
 use std::fs;
 use std::net::SocketAddr;

@@ -20,7 +20,7 @@ fn an_operator_follows_a_join_and_a_crash_in_chromium() {
     let mut nodes = four_nodes(&folder);
     let mut command = Command::new("node");
     command.env("NODE_PATH", node_modules());
-    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/system/browser/page.js"));
+    command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/suites/browser/page.js"));
     command.args([piccolo(), loadgen()]).arg(&folder).arg(TOKEN);
     command.args(nodes.iter().map(|node| format!("{},{}", node.client, node.admin.0)));
     let (mut script, requests) = Process::start_piped("page", command, &folder);

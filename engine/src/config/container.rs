@@ -10,7 +10,7 @@ use super::{Pin, ServeConfig};
 
 const MIB: u64 = 1 << 20;
 /// Memory that does not shrink with the data: code, the state of 16384 replicas, free pages, and
-/// the queues of links. Measured by `tests/system/load/memory_limit.py` on three nodes.
+/// the queues of links. Measured by `tests/suites/load/memory_limit.py` on three nodes.
 const PROCESS_BYTES: u64 = 152 * MIB;
 /// The same for each shard: its stack, its links, and a partly used page of each size class.
 const SHARD_BYTES: u64 = 4 * MIB;

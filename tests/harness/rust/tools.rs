@@ -1,4 +1,4 @@
-//! Third-party programs that the tests use, and our own scripts in `tests/system/helpers`.
+//! Third-party programs that the tests use, and our own scripts in `tests/suites/helpers`.
 
 use std::env;
 use std::fs::File;
@@ -10,9 +10,9 @@ use super::process::folder;
 use super::redis::RedisProcess;
 use super::{Client, HANG_TIMEOUT, Reply, ports};
 
-/// Path of a script in `tests/system/helpers`.
+/// Path of a script in `tests/suites/helpers`.
 pub(crate) fn script(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("system/helpers").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("suites/helpers").join(name)
 }
 
 /// The Python that has redis-py; `tests/setup` makes a virtual environment for it.

@@ -1,4 +1,4 @@
-//! Tests of the policy. `tests/system/pods` runs it in real nodes.
+//! Tests of the policy. `tests/suites/pods` runs it in real nodes.
 
 use std::time::Duration;
 

@@ -1,0 +1,1 @@
+"""Tests of the programs as real processes, in Python. Those in Rust are in tests/system."""
