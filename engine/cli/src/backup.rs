@@ -26,6 +26,7 @@ mod pruning;
 pub(crate) mod reader;
 mod recording;
 mod relocate;
+pub(crate) mod replay;
 mod restore;
 mod s3;
 mod sections;
@@ -53,8 +54,8 @@ use self::location::Location;
 use self::node::{Node, Role};
 use self::reader::Reader;
 use self::target::RestoreOptions;
-use crate::import::progress::{print_line, unix_millis};
 use crate::tls::TlsFlags;
+use crate::transfer::progress::{print_line, unix_millis};
 use crate::{interrupt, output};
 
 /// The flags of `piccolo backup` for a cluster. Clap does not validate the address, since its error

@@ -17,8 +17,8 @@ use piccolo_program::exit::{fail, print};
 use piccolo_resp::value::{Token, tokens};
 use piccolo_tls::{Credentials, host_of};
 
-use crate::import::remote::address::Address;
 use crate::tls::TlsFlags;
+use crate::transfer::remote::address::Address;
 use exchange::{Call, CallError};
 use format::Style;
 pub use redis_cli::run_as_redis_cli;

@@ -9,9 +9,9 @@ use piccolo_schema::ids::Slot;
 use piccolo_text::plural::{count_phrase, names_phrase};
 use piccolo_wal::DiskError;
 
-use super::import::ImportError;
 use super::nodes::DEFAULT_ADMIN_ADDRESS;
 use super::tls::advice_unless_tls;
+use crate::transfer::error::ImportError;
 
 /// Why a command failed. Each message is one line for the user.
 #[derive(Debug, thiserror::Error)]

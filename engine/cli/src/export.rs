@@ -1,23 +1,15 @@
 //! `piccolo export`: writes a running cluster, a backup or a recording as an RDB file.
 //!
-//! It opens a backup, or takes one into a temporary file, and converts it slot by slot. `replay`
-//! turns a slot's records into keys, with the help of `renames`, `collection` and `list`. The
-//! `encoder` writes them, and keeps the `report`. What may outgrow memory is in a `sorter` or a
-//! `spool`.
+//! It opens a backup, or takes one into a temporary file, and converts it slot by slot. The
+//! backup's `replay` turns a slot's records into keys. The `encoder` writes them, and keeps the
+//! `report`.
 
-mod collection;
 mod encoder;
 mod file;
 #[doc(hidden)]
 pub mod in_process;
-mod list;
 mod module;
-mod renames;
-mod repeats;
-pub(crate) mod replay;
 pub(crate) mod report;
-mod sorter;
-mod spool;
 mod stream;
 
 use std::fs::File;
@@ -33,16 +25,16 @@ use piccolo_schema::time::UnixMillis;
 use piccolo_text::plural::count_phrase;
 
 use self::encoder::{Encoder, Target};
-use self::repeats::Repeats;
-use self::replay::{Key, RecordSink, Value, malformed, replay};
 use self::report::{Droppable, Obstacle, Report};
 use crate::backup::new_file::directory_of;
 use crate::backup::node::{Node, Role};
 use crate::backup::reader::Reader;
+use crate::backup::replay::repeats::Repeats;
+use crate::backup::replay::{Key, RecordSink, Value, malformed, replay};
 use crate::backup::stored::{self, Until};
 use crate::backup::take::take;
 use crate::backup::{BackupError, ConnectionFlags, check_interrupt};
-use crate::import::progress::{Progress, print_line, unix_millis};
+use crate::transfer::progress::{Progress, print_line, unix_millis};
 use crate::{interrupt, output, temporary, write_guard};
 
 const BUFFER_BYTES: usize = 256 << 10;

@@ -5,22 +5,19 @@
 //! * `mode` chooses between one copy, `follow` (for Redis), `follow_piccolo` and `verify`. The last
 //!   three connect both `sides`. `startup` is one copy into a node of this process.
 //! * A `source` reads keys, and `target_cluster` writes them. Neither uses the other.
-//! * `keys` is the stream between them. `remote` talks to one server, and alone waits and retries.
-//! * `digest`, `error` and `progress` serve all layers.
+//! * `keys` is the stream between them.
+//! * `error` and the crate's module `transfer` serve all layers.
 
-mod digest;
-pub(crate) mod error;
+mod error;
 mod follow;
 mod follow_piccolo;
 mod keys;
 mod mode;
-pub(crate) mod progress;
-pub(crate) mod remote;
 mod sides;
 mod signals;
 mod source;
 pub mod startup;
-pub(crate) mod target_cluster;
+mod target_cluster;
 mod tls;
 mod verify;
 
@@ -30,15 +27,15 @@ use std::time::Duration;
 
 use clap::Args;
 
-pub(crate) use self::error::Replaced;
-pub use self::error::{FollowError, ImportError};
+pub use self::error::FollowError;
 pub use self::mode::ImportModeFlags;
-use self::remote::address::Address;
-pub use self::remote::socket::RespSocket;
 use self::source::file::RdbFile;
 use self::source::server::SourceDeployment;
 use self::target_cluster::Target;
 pub use self::tls::ImportTlsFlags;
+pub use crate::transfer::error::ImportError;
+use crate::transfer::remote::address::Address;
+pub use crate::transfer::remote::socket::RespSocket;
 
 /// The flags of `piccolo import`. Clap does not validate the addresses, since its error would
 /// repeat their passwords.

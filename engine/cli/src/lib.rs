@@ -44,6 +44,7 @@ mod temporary;
 pub mod terminal;
 mod tls;
 pub mod top;
+mod transfer;
 mod write_guard;
 
 use clap::Args;

@@ -16,17 +16,25 @@ struct Rule {
 
 const RULES: &[Rule] = &[
     Rule {
-        files: &[
-            "engine/cli/src/import/digest",
-            "engine/cli/src/import/error",
-            "engine/cli/src/import/progress",
-        ],
+        files: &["engine/cli/src/transfer"],
         except: &[],
-        names: &["crate::import"],
-        advice: "every layer of the import uses this file",
+        names: &["crate::backup", "crate::export", "crate::import"],
+        advice: "these commands are above what they share",
     },
     Rule {
-        files: &["engine/cli/src/import/keys", "engine/cli/src/import/remote"],
+        files: &["engine/cli/src/backup", "engine/cli/src/export"],
+        except: &[],
+        names: &["crate::import"],
+        advice: "the import uses this module; move what they share to transfer",
+    },
+    Rule {
+        files: &["engine/cli/src/backup"],
+        except: &[],
+        names: &["crate::export"],
+        advice: "the export uses this module",
+    },
+    Rule {
+        files: &["engine/cli/src/import/keys"],
         except: &[],
         names: &["crate::import::source", "crate::import::target_cluster"],
         advice: "sources and targets are above this layer",
@@ -34,7 +42,7 @@ const RULES: &[Rule] = &[
     Rule {
         files: &["engine/cli/src/import/keys"],
         except: &[],
-        names: &["crate::import::remote"],
+        names: &["crate::transfer::remote"],
         advice: "the stream of keys knows no server",
     },
     Rule {
@@ -52,7 +60,6 @@ const RULES: &[Rule] = &[
     Rule {
         files: &[
             "engine/cli/src/import/keys",
-            "engine/cli/src/import/remote",
             "engine/cli/src/import/source",
             "engine/cli/src/import/target_cluster",
         ],

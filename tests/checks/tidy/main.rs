@@ -298,7 +298,7 @@ fn only_the_io_module_uses_mio() {
         .into_iter()
         .filter(|file| file.path.starts_with("engine/") && !file.path.starts_with("engine/src/io"))
         // The command line's client socket is no part of a node.
-        .filter(|file| file.path != "engine/cli/src/import/remote/socket.rs")
+        .filter(|file| file.path != "engine/cli/src/transfer/remote/socket.rs")
         .collect();
     report(&elsewhere, |_, text| {
         code_lines(text)

@@ -6,8 +6,8 @@ use piccolo_resp::client::IdentityQuery;
 use piccolo_tls::{Credentials, host_of};
 
 use super::BackupError;
-use crate::import::remote::address::Address;
 use crate::tls::TlsFlags;
+use crate::transfer::remote::address::Address;
 
 const DEFAULT_PORT: u16 = 7379;
 

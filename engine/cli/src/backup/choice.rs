@@ -8,7 +8,7 @@ use super::histories::{self, Candidate, Source, Summary};
 use super::recording::time;
 use super::recording::timeline::Timeline;
 use super::store::Store;
-use crate::import::progress::print_line;
+use crate::transfer::progress::print_line;
 
 /// Before release 0.5.0, each backup had an id of its own, and a store may have thousands.
 pub(super) const HISTORIES_READ_MAX: usize = 64;

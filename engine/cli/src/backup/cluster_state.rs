@@ -11,8 +11,8 @@ use piccolo_resp::value;
 use super::BackupError;
 use super::node::Node;
 use super::sections::SectionKind;
-use crate::import::progress::print_line;
-use crate::import::remote::socket::encode_command;
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::socket::encode_command;
 
 pub(super) const KINDS: [SectionKind; 2] = [SectionKind::Users, SectionKind::Settings];
 const REPORTED_NAMES_MAX: usize = 20;

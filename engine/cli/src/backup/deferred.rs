@@ -6,7 +6,7 @@ use piccolo_store::collection::{Kind, Operation, PackedElements};
 use piccolo_store::records::{self, Record};
 
 use super::BackupError;
-use crate::import::error::quote;
+use crate::transfer::error::quote;
 
 /// Fails if a record gives a key or a field such a time.
 pub(super) fn check(mut records: &[u8]) -> Result<(), BackupError> {

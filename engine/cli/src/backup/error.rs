@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use piccolo_program::exit::USAGE;
 use piccolo_schema::ids::Slot;
 
-use crate::import::{ImportError, Replaced};
 use crate::interrupt;
+use crate::transfer::error::{ImportError, Replaced};
 
 /// Why a backup or a restore failed, in one line for the user. A `String` names the server.
 #[derive(Debug, thiserror::Error)]

@@ -18,7 +18,7 @@ use super::recording::timeline::Timeline;
 use super::recording::{segment_file, time};
 use super::store::{Store, concurrently};
 use super::{BackupError, check_interrupt};
-use crate::import::progress::print_line;
+use crate::transfer::progress::print_line;
 
 /// The state in which a backup, or the recording that it begins, ends.
 #[derive(Clone, Copy)]

@@ -17,7 +17,7 @@ use super::node::Node;
 use super::parts::{BATCH_REQUESTS_MAX, Batch, Splitter};
 use super::relocate::Relocated;
 use super::restore::PASSES_MAX;
-use crate::import::remote::socket::{Request, encode_command};
+use crate::transfer::remote::socket::{Request, encode_command};
 
 /// What a request adds to its part.
 const REQUEST_OVERHEAD_BYTES_MAX: usize = 128;

@@ -18,14 +18,14 @@ use piccolo_wal::cluster_backup::message::{
 };
 
 use super::{BackupError, ConnectionFlags, addresses, check_interrupt};
-use crate::import::ImportError;
-use crate::import::remote::address::Address;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::socket::{
+use crate::tls::TlsFlags;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::address::Address;
+use crate::transfer::remote::config::string_bytes_max;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::socket::{
     self, encode_command, is_error, is_unknown_command, status_or_error_text,
 };
-use crate::import::target_cluster::string_bytes_max;
-use crate::tls::TlsFlags;
 
 /// Whether the cluster is backed up or restored.
 #[derive(Clone, Copy)]

@@ -6,7 +6,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_store::records::{self, Record};
 use piccolo_wal::cluster_backup::piece::{Piece, PieceKind};
 
-use crate::import::progress::Progress;
+use crate::transfer::progress::Progress;
 
 pub(super) struct PieceProgress {
     pub(super) bar: Progress,

@@ -10,7 +10,7 @@ use super::histories::{self, Candidate};
 use super::recording::time;
 use super::recording::timeline::Timeline;
 use super::store::Store;
-use crate::import::progress::print_line;
+use crate::transfer::progress::print_line;
 
 /// Deletes backups of the same kind as the verified backup `new`, so that `keep` remain up to it.
 /// Later ones neither count nor are deleted: another process may still be verifying them.

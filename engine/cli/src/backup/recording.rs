@@ -27,7 +27,7 @@ use super::reader::Reader;
 use super::sections::SectionKind;
 use super::store::Store;
 use super::{BackupError, choice, histories};
-use crate::import::progress::print_line;
+use crate::transfer::progress::print_line;
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct FollowFlags {

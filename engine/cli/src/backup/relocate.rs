@@ -22,12 +22,12 @@ use piccolo_wal::cluster_backup::piece::{Piece, PieceKind, is_in_slot};
 use self::key_counts::{KeyCounter, KeyCounts};
 use super::new_file::directory_of;
 use super::reader::{Block, Reader};
+use super::replay::{Key, RecordSink, Value, replay_selected};
 use super::selection::Selection;
 use super::writer::Writer;
 use super::{BackupError, check_interrupt, pipe};
-use crate::export::replay::{Key, RecordSink, Value, replay_selected};
-use crate::import::progress::{Progress, print_line};
 use crate::temporary;
+use crate::transfer::progress::{Progress, print_line};
 
 /// A collection is split into records of about this size.
 const RECORD_BYTES_TARGET: usize = 32 << 10;

@@ -13,9 +13,9 @@ use super::BackupError;
 use super::node::Node;
 use super::parts::{BATCH_REQUESTS_MAX, Batch, Splitter};
 use super::relocate::Relocated;
-use crate::import::ImportError;
-use crate::import::progress::print_line;
-use crate::import::remote::socket::{Request, encode_command};
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::socket::{Request, encode_command};
 
 pub(super) const PASSES_MAX: usize = 20;
 

@@ -16,8 +16,8 @@ use super::restore::{check_empty, check_module_types, load_libraries, write_slot
 use super::sections::SectionKind;
 use super::selection::Selection;
 use super::{BackupError, age, merge};
-use crate::import::progress::{print_line, unix_millis};
 use crate::output;
+use crate::transfer::progress::{print_line, unix_millis};
 
 const UNTOUCHED: &str = "nothing was restored";
 const OTHER_CLUSTER_UNTOUCHED: &str = "nothing was restored into that cluster";

@@ -12,8 +12,8 @@ use piccolo_resp::client::{Commands, Handshake, Session, error_text};
 use piccolo_tls::blocking::Stream;
 
 use super::format::escape_line;
-use crate::import::remote::address::Address;
 use crate::tls::{advice_unless_tls, is_tls_error};
+use crate::transfer::remote::address::Address;
 
 /// The time for each address of a host name, and for the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -10,13 +10,13 @@ use piccolo_rdb::{Format, Writer};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{CollectionType, Element, Kind};
 
-use super::collection::Collection;
 use super::library_obstacles;
 use super::module::{is_too_deep_for_redis, read_document, read_filter};
-use super::replay::{Key, Value};
 use super::report::{Droppable, Obstacle, Report};
-use super::spool::Spool;
 use super::stream::StreamEncoder;
+use crate::backup::replay::collection::Collection;
+use crate::backup::replay::spool::Spool;
+use crate::backup::replay::{Key, Value};
 
 /// The server that will load the file, and what may be left out for it.
 pub(super) struct Target {

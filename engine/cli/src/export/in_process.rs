@@ -20,8 +20,8 @@ use crate::backup::BackupError;
 use crate::backup::node::Node;
 use crate::backup::reader::Reader;
 use crate::backup::take::take;
-use crate::import::progress::unix_millis;
-use crate::import::remote::address::Address;
+use crate::transfer::progress::unix_millis;
+use crate::transfer::remote::address::Address;
 use crate::{temporary, write_guard};
 
 /// How long the node may make no progress, such as during a long script.

@@ -7,9 +7,9 @@ use piccolo_json::Value;
 use piccolo_rdb::bloom::Header;
 use piccolo_schema::time::UnixMillis;
 
-use super::collection::Collection;
-use super::replay::malformed;
-use super::spool::Spool;
+use crate::backup::replay::collection::Collection;
+use crate::backup::replay::malformed;
+use crate::backup::replay::spool::Spool;
 
 const REDIS_DEPTH_MAX: usize = 127;
 const ZEROS: &[u8] = &[0; 4096];

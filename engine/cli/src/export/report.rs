@@ -7,8 +7,8 @@ use clap::ValueEnum;
 use piccolo_rdb::Format;
 use piccolo_text::plural::count_phrase;
 
-use super::replay::Key;
-use crate::import::error::quote;
+use crate::backup::replay::Key;
+use crate::transfer::error::quote;
 
 const QUOTED_KEY_BYTES_MAX: usize = 60;
 

@@ -16,7 +16,7 @@ use piccolo_schema::time::UnixMillis;
 use piccolo_store::KeyHasher;
 use piccolo_store::collection::{Editor, Element, Kind, OwnedCollection, PackedElements};
 
-use super::spool::Spool;
+use crate::backup::replay::spool::Spool;
 
 /// The default of Redis' `stream-node-max-bytes`.
 const NODE_BYTES_TARGET: usize = 4096;

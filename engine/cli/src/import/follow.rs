@@ -39,10 +39,10 @@ use self::replica::Replica;
 pub(super) use self::restore::restore_expiry;
 use self::session::Session;
 use super::error::FollowError;
-use super::progress::print_line;
 use super::sides::Sides;
 use super::signals::Signals;
 use crate::deadline::pause;
+use crate::transfer::progress::print_line;
 
 /// Each restart makes the source fork, so a cause that recurs ends the command.
 const RESTARTS_MAX: usize = 5;

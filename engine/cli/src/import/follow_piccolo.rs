@@ -28,13 +28,14 @@ use piccolo_text::plural::count_phrase;
 use self::copier::Copier;
 use self::marks::Key;
 use self::session::Session;
-use super::error::{FollowError, quote};
+use super::error::FollowError;
 use super::follow::now;
-use super::remote::connection::RetryingConnection;
-use super::remote::info::Info;
 use super::sides::{Databases, Sides};
 use super::source::scan::OptionalReads;
 use crate::temporary;
+use crate::transfer::error::quote;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
 
 const NOTHING_WRITTEN: &str = "no key was imported";
 

@@ -8,7 +8,7 @@ use piccolo_rdb::stream::Part;
 use piccolo_schema::collection::Kind;
 
 use self::summary::{SkipReason, Summary};
-use super::error::ImportError;
+use crate::transfer::error::ImportError;
 
 /// A batch ends with the key that brings it to this size.
 pub(crate) const BATCH_BYTES_TARGET: usize = 1 << 20;

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use clap::{Arg, Args, Command, ValueEnum};
 
-use super::error::{FollowError, ImportError};
+use super::error::FollowError;
 use super::sides::{Databases, Sides};
 use super::{
     ImportFlags, ImportTlsFlags, follow, follow_piccolo, parse_address_lists, parse_addresses,
     run_with_tls, verify,
 };
+use crate::transfer::error::ImportError;
 
 /// They are no fields of [`ImportFlags`], which users of the released library may build with a
 /// literal.

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use piccolo_schema::database::Database;
 
-use super::error::ImportError;
-use super::remote::address::Address;
-use super::remote::bulk::database_size;
-use super::remote::connection::RetryingConnection;
-use super::remote::info::Info;
 use super::source::server::SourceDeployment;
 use super::target_cluster::Target;
 use super::target_cluster::lock::TargetLock;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::address::Address;
+use crate::transfer::remote::bulk::database_size;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
 
 /// The addresses of the source and the target.
 #[derive(Clone)]

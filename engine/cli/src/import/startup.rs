@@ -9,13 +9,13 @@ use std::time::Duration;
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
 
-use super::error::ImportError;
-use super::remote::address::Address;
-use super::remote::connection::{RetryingConnection, is_transient};
-use super::remote::socket::{RespSocket, encode_command, is_error};
 use super::source::file::RdbFile;
 use super::target_cluster::Target;
 use crate::deadline::{Deadline, pause};
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::address::Address;
+use crate::transfer::remote::connection::{RetryingConnection, is_transient};
+use crate::transfer::remote::socket::{RespSocket, encode_command, is_error};
 
 /// How long the node may refuse all writes, such as with a stalled disk.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,22 +10,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_rdb::module::DocumentOrFilter;
-use piccolo_resp::{number, value};
+use piccolo_resp::value;
 use piccolo_schema::collection::Kind;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 use self::collection::CollectionWriter;
 use self::lock::TargetLock;
 use self::stream::{StreamSupport, StreamWriter};
-use super::error::{ImportError, quote};
 use super::keys::summary::{SkipReason, Summary};
 use super::keys::{BATCH_BYTES_TARGET, CollectionSink, KeySink, StreamSink};
-use super::progress::{print_line, unix_millis};
-use super::remote::address::Address;
-use super::remote::connection::RetryingConnection;
-use super::remote::info::Info;
-use super::remote::metadata;
-use super::remote::socket::{Request, encode_command, is_error};
+use crate::transfer::error::{ImportError, quote};
+use crate::transfer::progress::{print_line, unix_millis};
+use crate::transfer::remote::address::Address;
+use crate::transfer::remote::config::{parse_config_number, query_argument_bytes_max};
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::metadata;
+use crate::transfer::remote::socket::{Request, encode_command, is_error};
 
 /// The number of commands at which a batch is sent. It is sent whole before any reply is read, so
 /// this is half of a node's pipeline limit.
@@ -337,18 +338,4 @@ impl KeySink for Target {
         };
         self.summary.count_skipped_keys(reason, 1);
     }
-}
-
-/// The longest argument that the server accepts, or the default if it does not tell.
-pub(crate) fn string_bytes_max(server: &mut RetryingConnection) -> Result<usize, ImportError> {
-    Ok(query_argument_bytes_max(server)?.unwrap_or(usize::MAX).min(VALUE_BYTES_MAX))
-}
-
-fn query_argument_bytes_max(server: &mut RetryingConnection) -> Result<Option<usize>, ImportError> {
-    Ok(parse_config_number(&server.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?))
-}
-
-/// The number in a reply to `CONFIG GET`.
-fn parse_config_number(reply: &[u8]) -> Option<usize> {
-    number::parse_i64(value::bulk(value::array_items(reply)?.nth(1)?)?)?.try_into().ok()
 }

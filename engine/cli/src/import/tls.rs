@@ -6,9 +6,9 @@ use std::sync::Arc;
 use clap::{Arg, Args, Command};
 use piccolo_tls::{Credentials, Files, host_of};
 
-use super::error::ImportError;
-use super::remote::address::Address;
 use crate::tls::TlsFlags;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::address::Address;
 
 /// The TLS flags of `piccolo import`. They are no fields of [`ImportFlags`](super::ImportFlags),
 /// which users of the released library may build with a literal.

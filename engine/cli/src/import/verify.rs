@@ -12,18 +12,19 @@ use piccolo_schema::collection::CollectionType;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 use piccolo_text::plural::count_phrase;
 
-use super::digest::hash;
-use super::error::{FollowError, ImportError, quote};
-use super::progress::{Progress, unix_millis};
-use super::remote::bulk;
-use super::remote::connection::RetryingConnection;
-use super::remote::content::{Item, Read, property};
-use super::remote::info::Info;
-use super::remote::metadata;
-use super::remote::socket::is_unknown_command;
+use super::error::FollowError;
 use super::sides::{Databases, Sides};
 use super::source::server::SourceDeployment;
 use super::source::slots::Slots;
+use crate::transfer::digest::hash;
+use crate::transfer::error::{ImportError, quote};
+use crate::transfer::progress::{Progress, unix_millis};
+use crate::transfer::remote::bulk;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::content::{Item, Read, property};
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::metadata;
+use crate::transfer::remote::socket::is_unknown_command;
 
 const LISTED_DIFFERENCES_MAX: usize = 20;
 /// How often keys that differ are read again: they may have expired between the reads of the two

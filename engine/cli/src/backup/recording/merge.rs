@@ -19,7 +19,7 @@ use crate::backup::sections::SectionKind;
 use crate::backup::store::{Store, concurrently};
 use crate::backup::writer::Writer;
 use crate::backup::{BackupError, check_interrupt, cluster_state};
-use crate::import::progress::{Progress, print_line};
+use crate::transfer::progress::{Progress, print_line};
 
 /// The only stream of the temporary backup.
 const STREAM: u64 = 0;

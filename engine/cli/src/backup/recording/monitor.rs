@@ -14,7 +14,7 @@ use super::recorder::{wait, warn};
 use super::segment::{CUT_AGE_MILLIS_MAX, Coverage, Segment};
 use super::time;
 use crate::backup::node::Node;
-use crate::import::progress::print_line;
+use crate::transfer::progress::print_line;
 use crate::{interrupt, output};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(4);

@@ -23,8 +23,8 @@ use crate::backup::store::{Store, file_in_tmpdir};
 use crate::backup::take::follow::{Finished, Follower};
 use crate::backup::{BackupError, ClusterBackupFlags, catalog, pruning};
 use crate::deadline::{Deadline, pause};
-use crate::import::progress::print_line;
 use crate::interrupt;
+use crate::transfer::progress::print_line;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a failed recording doubles, since each one scans the whole cluster.

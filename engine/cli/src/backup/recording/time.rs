@@ -5,7 +5,7 @@ use std::str::FromStr;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 use piccolo_schema::time::UnixMillis;
 
-use crate::import::progress::unix_millis;
+use crate::transfer::progress::unix_millis;
 
 /// How far the nodes' clocks may be ahead of this machine's before a backup's time is doubted.
 const CLOCK_SKEW_MILLIS_MAX: u64 = 300_000;

@@ -18,8 +18,8 @@ use crate::backup::new_file::NewFile;
 use crate::backup::origin::Origin;
 use crate::backup::store::Store;
 use crate::backup::{BackupError, location};
-use crate::import::progress::print_line;
 use crate::interrupt;
+use crate::transfer::progress::print_line;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const UPLOADS_BETWEEN_CHECKS_MIN: usize = 5;

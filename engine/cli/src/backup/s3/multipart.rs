@@ -13,7 +13,7 @@ use super::request::Request;
 use super::upload::{Checksum, Content, with_checksum};
 use super::{S3, xml};
 use crate::backup::{BackupError, check_interrupt};
-use crate::import::progress::print_line;
+use crate::transfer::progress::print_line;
 
 /// The limit of S3.
 const PARTS_MAX: u64 = 10_000;

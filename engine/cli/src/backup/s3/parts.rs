@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use crate::backup::{BackupError, check_interrupt};
-use crate::import::progress::Progress;
+use crate::transfer::progress::Progress;
 
 /// The unit of transfer and of retry. S3 wants at least 5 MiB.
 pub(super) const PART_BYTES: u64 = 8 << 20;

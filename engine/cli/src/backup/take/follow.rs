@@ -19,8 +19,8 @@ use crate::backup::sections::SectionKind;
 use crate::backup::writer::Writer;
 use crate::backup::{BackupError, cluster_state};
 use crate::deadline::Deadline;
-use crate::import::progress::print_line;
-use crate::import::remote::socket::is_error;
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::socket::is_error;
 
 /// Leaves time for the cut and a few failed attempts within a second.
 const CUT_INTERVAL: Duration = Duration::from_millis(900);

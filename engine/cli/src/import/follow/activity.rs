@@ -3,11 +3,11 @@
 use piccolo_resp::value::{self, Token};
 
 use super::translate::Write;
-use crate::import::error::ImportError;
 use crate::import::keys::expiry;
-use crate::import::remote::bulk::PIPELINE_COMMANDS_MAX;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::socket::{Request, encode_command};
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::bulk::PIPELINE_COMMANDS_MAX;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::socket::{Request, encode_command};
 
 /// Classifies the writes of one master.
 #[derive(Default)]

@@ -8,16 +8,17 @@ use piccolo_resp::value;
 
 use super::translate::Write;
 use super::writer::{Writer, describe};
-use crate::import::error::{FollowError, ImportError};
-use crate::import::remote::address::Address;
-use crate::import::remote::bulk::{self, database_size};
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::info::Info;
-use crate::import::remote::socket::encode_command;
+use crate::import::error::FollowError;
 use crate::import::sides::Sides;
 use crate::import::source::libraries;
 use crate::import::source::slots::Slots;
 use crate::import::target_cluster::lock::TargetLock;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::address::Address;
+use crate::transfer::remote::bulk::{self, database_size};
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::socket::encode_command;
 
 /// The connections to the target, and what has been written to it.
 pub(super) struct Applier {

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::link::Position;
 use super::now;
-use crate::import::remote::info::Info;
+use crate::transfer::remote::info::Info;
 
 /// What has been followed so far.
 pub(super) struct History {

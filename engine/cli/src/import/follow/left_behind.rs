@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use piccolo_resp::value;
 
-use crate::import::error::ImportError;
-use crate::import::progress::print_line;
-use crate::import::remote::connection::RetryingConnection;
 use crate::import::sides::Sides;
 use crate::import::source::server::SourceDeployment;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::connection::RetryingConnection;
 
 /// The settings that applications rely on. Others tune a server, and differ by design.
 const SETTINGS: [(&str, Comparison); 4] = [

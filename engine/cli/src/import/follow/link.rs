@@ -8,11 +8,12 @@ use clap::Args;
 use piccolo_resp::client::ServerError;
 
 use super::spool::temporary_file;
-use crate::import::error::{FollowError, ImportError};
-use crate::import::remote::address::Address;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::info::Info;
-use crate::import::remote::socket::{RespSocket, encode_command, is_error, status_or_error_text};
+use crate::import::error::FollowError;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::address::Address;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::socket::{RespSocket, encode_command, is_error, status_or_error_text};
 
 /// A diskless transfer ends with a random mark of this length.
 const EOF_MARK_BYTES: usize = 40;

@@ -7,10 +7,10 @@ use piccolo_store::bloom_defaults::BloomDefaults;
 
 use super::decoder::Words;
 use super::translate::{is, owned};
-use crate::import::error::ImportError;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::content::property;
-use crate::import::remote::info::Info;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::content::property;
+use crate::transfer::remote::info::Info;
 
 /// Valkey's `JSON.DEL`, which keeps a document that it has emptied.
 const DELETE_BELOW_ROOT: &str = "

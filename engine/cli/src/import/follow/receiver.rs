@@ -14,12 +14,13 @@ use super::now;
 use super::spool::Spool;
 use super::topology::SourceShard;
 use crate::deadline::{Deadline, pause};
-use crate::import::error::{FollowError, ImportError};
-use crate::import::progress::print_line;
-use crate::import::remote::address::Address;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::info::Info;
+use crate::import::error::FollowError;
 use crate::import::sides::Sides;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::address::Address;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Two hours of lag. Beyond that, the lag is overestimated.

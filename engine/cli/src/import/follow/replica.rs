@@ -17,12 +17,12 @@ use super::translate::{Action, Translator, Write};
 use super::writer::describe;
 use crate::deadline::{Deadline, pause};
 use crate::import::error::FollowError;
-use crate::import::progress::{print_line, unix_millis};
-use crate::import::remote::connection::RetryingConnection;
 use crate::import::sides::Sides;
 use crate::import::signals::Signals;
 use crate::import::source::slots::Slots;
 use crate::import::verify::CLOCK_SKEW_MILLIS_MAX;
+use crate::transfer::progress::{print_line, unix_millis};
+use crate::transfer::remote::connection::RetryingConnection;
 
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const TARGET_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,15 +3,15 @@
 
 use piccolo_resp::value;
 
-use crate::import::error::ImportError;
 use crate::import::keys::expiry;
-use crate::import::progress::Progress;
-use crate::import::remote::bulk;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::content::{Item, Read};
-use crate::import::remote::info::Info;
-use crate::import::remote::socket::encode_command;
 use crate::import::sides::Sides;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::Progress;
+use crate::transfer::remote::bulk;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::content::{Item, Read};
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::socket::encode_command;
 
 /// Scans the target. Hashes are read only if `has_field_expiry`.
 pub(in crate::import) fn restore_expiry(

@@ -11,10 +11,10 @@ use super::replica::{Phase, Replica};
 use super::restore::restore_expiry;
 use super::{Options, left_behind, now, streams, topology};
 use crate::import::error::FollowError;
-use crate::import::progress::{StatusLine, print_line};
 use crate::import::sides::Sides;
 use crate::import::signals::Signals;
 use crate::import::verify;
+use crate::transfer::progress::{StatusLine, print_line};
 
 /// Below this lag, the target counts as in sync.
 const SYNC_LAG_MAX: Duration = Duration::from_secs(1);

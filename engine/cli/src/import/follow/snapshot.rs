@@ -8,17 +8,18 @@ use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
 use piccolo_schema::collection::Kind;
 
 use super::now;
-use crate::import::error::{FollowError, ImportError, quote};
+use crate::import::error::FollowError;
 use crate::import::keys::expiry::defer;
 use crate::import::keys::summary::SkipReason;
 use crate::import::keys::{CollectionSink, KeySink as _, StreamSink};
-use crate::import::progress::{Progress, print_line};
-use crate::import::remote::address::Address;
 use crate::import::sides::Databases;
 use crate::import::signals::Signals;
 use crate::import::source::slots::Slots;
 use crate::import::target_cluster::collection::CollectionWriter;
 use crate::import::target_cluster::{Target, module};
+use crate::transfer::error::{ImportError, quote};
+use crate::transfer::progress::{Progress, print_line};
+use crate::transfer::remote::address::Address;
 
 const BUFFER_BYTES: usize = 256 << 10;
 

@@ -7,18 +7,19 @@
 use piccolo_rdb::stream::{Group, Pending};
 use piccolo_resp::value;
 
-use crate::import::digest::hash;
-use crate::import::error::{FollowError, ImportError};
+use crate::import::error::FollowError;
 use crate::import::keys::{KeySink as _, StreamSink as _};
-use crate::import::progress::print_line;
-use crate::import::remote::bulk::{self, PIPELINE_COMMANDS_MAX};
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::content::{Read, property};
-use crate::import::remote::socket::{Request, encode_command};
 use crate::import::sides::Sides;
 use crate::import::source::stream;
 use crate::import::source::stream_replies::{format_id, overview};
 use crate::import::target_cluster::Target;
+use crate::transfer::digest::hash;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::bulk::{self, PIPELINE_COMMANDS_MAX};
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::content::{Read, property};
+use crate::transfer::remote::socket::{Request, encode_command};
 
 /// The memory usage up to which one `XINFO` reads all pending entries of a stream.
 const SMALL_STREAM_BYTES_MAX: i64 = 32 << 10;

@@ -6,13 +6,14 @@ use std::time::Duration;
 use super::history::History;
 use super::link::{LinkError, Position};
 use crate::deadline::{Deadline, pause};
-use crate::import::error::{FollowError, ImportError};
-use crate::import::remote::address::Address;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::info::Info;
+use crate::import::error::FollowError;
 use crate::import::sides::Sides;
 use crate::import::source::server::{Master, masters};
 use crate::import::source::slots::Slots;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::address::Address;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
 
 /// A resharding counts as finished once no slot has migrated for this long.
 const SETTLE_TIME: Duration = Duration::from_secs(2);

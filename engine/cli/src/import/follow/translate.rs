@@ -7,9 +7,10 @@ use piccolo_schema::collection::Kind;
 
 use super::decoder::Words;
 use super::modules::SourceModules;
-use crate::import::error::{FollowError, quote};
+use crate::import::error::FollowError;
 use crate::import::keys::expiry::defer;
 use crate::import::sides::Databases;
+use crate::transfer::error::quote;
 
 /// Those of a node's `RESTORE`.
 const PAYLOAD_LIMITS: Limits = Limits { string_bytes_max: 256 << 20, total_bytes_max: 256 << 20 };

@@ -8,11 +8,12 @@ use piccolo_resp::client::{Cause, ServerError, error_text, split_code};
 use super::partition;
 use super::translate::Write;
 use crate::deadline::Deadline;
-use crate::import::error::{FollowError, ImportError, quote};
-use crate::import::remote::bulk::PIPELINE_COMMANDS_MAX;
-use crate::import::remote::connection::is_transient;
-use crate::import::remote::socket::{Request, RespSocket, is_error, status_or_error_text};
+use crate::import::error::FollowError;
 use crate::import::sides::Sides;
+use crate::transfer::error::{ImportError, quote};
+use crate::transfer::remote::bulk::PIPELINE_COMMANDS_MAX;
+use crate::transfer::remote::connection::is_transient;
+use crate::transfer::remote::socket::{Request, RespSocket, is_error, status_or_error_text};
 
 /// A connection that was idle for longer is tested before its use. If a `timeout` or a firewall had
 /// closed it, the next write would have an unknown outcome.

@@ -7,9 +7,10 @@ use piccolo_text::shell::quoted;
 use piccolo_wal::cluster_backup::message::POP_HOLDERS_QUERY;
 
 use crate::deadline::Deadline;
-use crate::import::error::{FollowError, ImportError};
-use crate::import::progress::print_line;
-use crate::import::remote::connection::RetryingConnection;
+use crate::import::error::FollowError;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::connection::RetryingConnection;
 
 /// The wait of one cut-over.
 #[derive(Default)]

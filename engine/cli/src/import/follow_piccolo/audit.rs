@@ -12,10 +12,11 @@ use super::copier::{Copier, PAGE_KEYS};
 use super::describe_key;
 use super::marks::Key;
 use crate::deadline::Deadline;
-use crate::import::error::{FollowError, ImportError};
-use crate::import::progress::unix_millis;
-use crate::import::remote::bulk;
+use crate::import::error::FollowError;
 use crate::import::verify::{CLOCK_SKEW_MILLIS_MAX, differences};
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::unix_millis;
+use crate::transfer::remote::bulk;
 
 /// A difference is real if it is found this often, each time after a cut without a mark of its key.
 /// Once is not enough, since data may expire between the reads of the two sides.

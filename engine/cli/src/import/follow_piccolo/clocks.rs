@@ -1,11 +1,12 @@
 //! Compares the clocks of both sides and of this machine. Keys are copied with their absolute
 //! expiry times, and this process skips expired ones.
 
-use crate::import::error::{FollowError, ImportError};
-use crate::import::progress::unix_millis;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::info::Info;
+use crate::import::error::FollowError;
 use crate::import::verify::CLOCK_SKEW_MILLIS_MAX;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::unix_millis;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
 
 /// The start of a sentence, if the clocks are certain to differ by too much.
 pub(super) fn describe_skew(

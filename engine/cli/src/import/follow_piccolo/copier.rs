@@ -10,15 +10,16 @@ use super::large_keys::{LargeKeys, Plan};
 use super::marks::{Key, Part};
 use super::{clocks, describe_key, elements, now, ranges};
 use crate::deadline::Deadline;
-use crate::import::error::{FollowError, ImportError};
+use crate::import::error::FollowError;
 use crate::import::keys::KeySink as _;
 use crate::import::keys::summary::Summary;
-use crate::import::progress::print_line;
-use crate::import::remote::bulk;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::socket::encode_command;
 use crate::import::source::scan::{self, OptionalReads};
 use crate::import::target_cluster::Target;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::bulk;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::socket::encode_command;
 
 /// Marks that take this much memory are copied before more are read.
 const DIRTY_BYTES_MAX: usize = 32 << 20;

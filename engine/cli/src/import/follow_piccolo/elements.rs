@@ -3,12 +3,12 @@
 use piccolo_resp::value;
 use piccolo_schema::collection::Kind;
 
-use crate::import::error::ImportError;
 use crate::import::keys::BATCH_BYTES_TARGET;
-use crate::import::remote::bulk::{self, PIPELINE_COMMANDS_MAX};
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::socket::{encode_command, is_wrong_type};
 use crate::import::target_cluster::Target;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::bulk::{self, PIPELINE_COMMANDS_MAX};
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::socket::{encode_command, is_wrong_type};
 
 /// The first pipeline of reads is short, since the sizes of the values are unknown.
 const FIRST_PIPELINE_COMMANDS: usize = 8;

@@ -8,12 +8,13 @@ use piccolo_resp::value;
 use piccolo_text::plural::count_phrase;
 
 use crate::export::library_obstacles;
-use crate::import::error::{FollowError, ImportError, quote};
+use crate::import::error::FollowError;
 use crate::import::keys::KeySink as _;
 use crate::import::keys::summary::Summary;
-use crate::import::progress::print_line;
-use crate::import::remote::info::Info;
 use crate::import::target_cluster::Target;
+use crate::transfer::error::{ImportError, quote};
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::info::Info;
 
 #[derive(Default)]
 pub(super) struct Libraries {

@@ -8,17 +8,17 @@ use piccolo_resp::value;
 use piccolo_wal::cluster_backup::message::{READ_ONLY_QUERY, SETTINGS_QUERY};
 
 use super::{absent_members, clocks};
-use crate::import::error::ImportError;
-use crate::import::progress::print_line;
-use crate::import::remote::address::Address;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::content::property;
-use crate::import::remote::info::Info;
-use crate::import::remote::socket::{
-    Request, encode_command, is_error, is_unavailable, status_or_error_text,
-};
 use crate::import::sides::{Databases, Sides};
 use crate::import::target_cluster::Target;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::address::Address;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::content::property;
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::socket::{
+    Request, encode_command, is_error, is_unavailable, status_or_error_text,
+};
 
 /// Stands for a key in the commands below.
 const KEY: &str = "piccolo:import:probe";

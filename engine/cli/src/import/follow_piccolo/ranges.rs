@@ -7,10 +7,10 @@
 use piccolo_resp::value;
 use piccolo_store::collection::RangeRemoval;
 
-use crate::import::error::ImportError;
-use crate::import::remote::bulk::{self, PIPELINE_COMMANDS_MAX};
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::socket::{Request, encode_command, is_wrong_type};
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::bulk::{self, PIPELINE_COMMANDS_MAX};
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::socket::{Request, encode_command, is_wrong_type};
 
 const PAGE_MEMBERS: usize = 128;
 const PIPELINE_PAGES_MAX: usize = 16;

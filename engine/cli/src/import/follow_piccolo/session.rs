@@ -17,15 +17,16 @@ use super::status::Status;
 use super::tracking::Tracking;
 use super::{Options, marks, now, preflight};
 use crate::deadline::{Deadline, pause};
-use crate::import::error::{FollowError, ImportError};
+use crate::import::error::FollowError;
 use crate::import::follow::UNANSWERED_WRITE_TIME_MAX;
-use crate::import::progress::{Progress, print_line};
-use crate::import::remote::bulk::database_size;
-use crate::import::remote::info::Info;
-use crate::import::remote::metadata;
 use crate::import::sides::{Databases, Sides};
 use crate::import::target_cluster::lock::TargetLock;
 use crate::import::verify::have_metadata;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::{Progress, print_line};
+use crate::transfer::remote::bulk::database_size;
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::metadata;
 
 /// Each round makes a cut, which delays the source's transactions across slots.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);

@@ -8,10 +8,11 @@ use piccolo_text::plural::count_phrase;
 
 use super::audit::Audit;
 use super::large_keys::LargeKeys;
-use crate::import::error::{FollowError, quote};
-use crate::import::progress::{StatusLine, print_line};
+use crate::import::error::FollowError;
 use crate::import::signals::Signals;
 use crate::output;
+use crate::transfer::error::quote;
+use crate::transfer::progress::{StatusLine, print_line};
 
 const CUT_OVER_ADVICE: &str = "to cut over, send `CONFIG SET read-only yes` to the source";
 const NAMED_KEYS_MAX: usize = 3;

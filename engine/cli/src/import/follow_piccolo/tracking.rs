@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use piccolo_resp::value;
 
-use crate::import::error::ImportError;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::info::Info;
-use crate::import::remote::socket::{RespSocket, encode_command, is_error};
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::socket::{RespSocket, encode_command, is_error};
 
 /// With more names than this, comparing all keys takes about as long.
 const NAME_BYTES_MAX: usize = 16 << 20;

@@ -8,10 +8,10 @@ use piccolo_rdb::module::{DocumentOrFilter, parse_document};
 use piccolo_rdb::payload::{Limits, decode_module};
 use piccolo_resp::value;
 
-use crate::import::error::ImportError;
 use crate::import::keys::summary::SkipReason;
-use crate::import::remote::bulk;
-use crate::import::remote::connection::RetryingConnection;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::bulk;
+use crate::transfer::remote::connection::RetryingConnection;
 
 /// The limit for the text also bounds the rest.
 const PAYLOAD_LIMITS: Limits = Limits { string_bytes_max: usize::MAX, total_bytes_max: usize::MAX };

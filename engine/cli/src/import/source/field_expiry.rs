@@ -2,11 +2,11 @@
 
 use piccolo_resp::value;
 
-use crate::import::error::ImportError;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::content::field_expiry_request;
-use crate::import::remote::info::Info;
-use crate::import::remote::socket::{is_unavailable, is_wrong_type};
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::content::field_expiry_request;
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::socket::{is_unavailable, is_wrong_type};
 
 /// Whether the selected database of the source must be asked for them. If it has such fields but
 /// refuses the command, the import thus fails instead of making them permanent.

@@ -11,11 +11,11 @@ use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
 use piccolo_schema::collection::Kind;
 use piccolo_wal::cluster_backup::file::MAGIC;
 
-use crate::import::error::ImportError;
 use crate::import::keys::summary::SkipReason;
 use crate::import::keys::{CollectionSink, KeySink, StreamSink};
-use crate::import::progress::{Progress, print_line, unix_millis};
 use crate::temporary;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::{Progress, print_line, unix_millis};
 
 const BUFFER_BYTES: usize = 256 << 10;
 /// Unlike `/tmp`, it is rarely in memory.

@@ -3,11 +3,11 @@
 use piccolo_rdb::bloom::{Header, HeaderError};
 use piccolo_rdb::module::{DocumentOrFilter, Skipped};
 
-use crate::import::error::ImportError;
 use crate::import::keys::summary::SkipReason;
-use crate::import::remote::bulk::is_gone;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::pages::{filter_chunk_request, parse_filter_chunk};
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::bulk::is_gone;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::pages::{filter_chunk_request, parse_filter_chunk};
 
 /// A filter of which at least the header has been read.
 pub(super) struct Filter<'k> {

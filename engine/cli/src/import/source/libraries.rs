@@ -3,12 +3,12 @@
 use piccolo_resp::value;
 use piccolo_text::plural::count_phrase;
 
-use crate::import::error::ImportError;
 use crate::import::keys::KeySink;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::content::property;
-use crate::import::remote::info::Info;
-use crate::import::remote::socket::{is_error, is_unknown_command, status_or_error_text};
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::content::property;
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::socket::{is_error, is_unknown_command, status_or_error_text};
 
 /// Copies the libraries of a server. A server before Redis 7 has none.
 pub(crate) fn copy_from(

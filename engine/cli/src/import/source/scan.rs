@@ -8,20 +8,20 @@ use piccolo_schema::limits::KEY_BYTES_MAX;
 use super::filters::{self, Filter};
 use super::stream::{self, DUMP_BYTES_MAX};
 use super::{documents, field_expiry};
-use crate::import::digest::{KeyspaceChecksum, hash};
-use crate::import::error::ImportError;
 use crate::import::keys::expiry::is_deferred;
 use crate::import::keys::summary::SkipReason;
 use crate::import::keys::{BATCH_BYTES_TARGET, CollectionSink as _, KeySink, StreamSink as _};
-use crate::import::progress::{Progress, unix_millis};
-use crate::import::remote::bulk;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::info::Info;
-use crate::import::remote::metadata;
-use crate::import::remote::pages::{
+use crate::transfer::digest::{KeyspaceChecksum, hash};
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::{Progress, unix_millis};
+use crate::transfer::remote::bulk;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
+use crate::transfer::remote::metadata;
+use crate::transfer::remote::pages::{
     filter_chunk_request, parse_collection_page, parse_filter_chunk, parse_scan_reply,
 };
-use crate::import::remote::socket::{
+use crate::transfer::remote::socket::{
     Request, encode_command, is_unavailable, is_wrong_type, status_or_error_text,
 };
 

@@ -9,14 +9,14 @@ use piccolo_text::plural::count_phrase;
 use super::libraries;
 use super::scan;
 use super::slots::Slots;
-use crate::import::digest::KeyspaceChecksum;
-use crate::import::error::{ImportError, writes};
 use crate::import::keys::KeySink;
 use crate::import::keys::summary::SkipReason;
-use crate::import::progress::{Progress, print_line, unix_millis};
-use crate::import::remote::address::Address;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::info::Info;
+use crate::transfer::digest::KeyspaceChecksum;
+use crate::transfer::error::{ImportError, writes};
+use crate::transfer::progress::{Progress, print_line, unix_millis};
+use crate::transfer::remote::address::Address;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::info::Info;
 
 /// Fields of a line of `CLUSTER NODES` in front of its slots.
 const CLUSTER_NODES_SLOTS_COLUMN: usize = 8;

@@ -7,13 +7,13 @@ use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 
 use super::stream_replies::{self, Overview, PendingRow, format_id};
-use crate::import::digest::hash;
-use crate::import::error::ImportError;
 use crate::import::keys::BATCH_BYTES_TARGET;
 use crate::import::keys::summary::SkipReason;
-use crate::import::remote::bulk::is_gone;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::socket::status_or_error_text;
+use crate::transfer::digest::hash;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::bulk::is_gone;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::socket::status_or_error_text;
 
 /// The memory usage up to which a stream is read with DUMP.
 pub(crate) const DUMP_BYTES_MAX: usize = 4 << 20;

@@ -3,8 +3,8 @@
 use piccolo_rdb::stream::{Consumer, Entry, Group, Idempotence, Pending, State, UNKNOWN};
 use piccolo_resp::value;
 
-use crate::import::progress::unix_millis;
-use crate::import::remote::content::property;
+use crate::transfer::progress::unix_millis;
+use crate::transfer::remote::content::property;
 
 /// The reply to XINFO STREAM FULL.
 pub(crate) struct Overview {

@@ -6,11 +6,11 @@ use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Chun
 
 use super::Target;
 use super::stream::StreamSupport;
-use crate::import::error::ImportError;
 use crate::import::keys::CollectionSink;
 use crate::import::keys::summary::SkipReason;
-use crate::import::progress::unix_millis;
-use crate::import::remote::socket::{Request, encode_command};
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::unix_millis;
+use crate::transfer::remote::socket::{Request, encode_command};
 
 /// Maximum size of an element (a field with its value) for a Piccolo target: a transaction's
 /// 64 MiB, less overhead.

@@ -1,8 +1,8 @@
 //! Loads function libraries. Like a key, a library replaces one of the same name.
 
 use super::Target;
-use crate::import::error::ImportError;
-use crate::import::remote::socket::encode_command;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::socket::encode_command;
 
 /// Maximum number of skipped libraries that get a note each.
 const NOTES_MAX: usize = 16;

@@ -9,10 +9,11 @@ use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 
 use crate::deadline::{Deadline, pause};
-use crate::import::error::{FollowError, ImportError};
-use crate::import::progress::print_line;
-use crate::import::remote::connection::RetryingConnection;
-use crate::import::remote::socket::{encode_command, is_error, status_or_error_text};
+use crate::import::error::FollowError;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::print_line;
+use crate::transfer::remote::connection::RetryingConnection;
+use crate::transfer::remote::socket::{encode_command, is_error, status_or_error_text};
 
 /// How long a node may take to notice that the previous holder has exited.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);

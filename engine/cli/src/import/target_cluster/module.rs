@@ -9,11 +9,11 @@ use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CollectionType};
 use super::Target;
 use super::collection::ELEMENT_BYTES_MAX;
 use super::stream::StreamSupport;
-use crate::import::error::ImportError;
 use crate::import::keys::KeySink as _;
 use crate::import::keys::summary::SkipReason;
-use crate::import::progress::unix_millis;
-use crate::import::remote::socket::{Request, encode_command};
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::unix_millis;
+use crate::transfer::remote::socket::{Request, encode_command};
 
 /// Why the target cannot store this type, if it cannot. Asks once, with a read of `key`.
 pub(crate) fn refusal(

@@ -11,12 +11,12 @@ use piccolo_schema::collection::CHUNK_BYTES_TARGET;
 
 use self::encoded::EncodedEntries;
 use super::Target;
-use crate::import::error::ImportError;
 use crate::import::keys::summary::SkipReason;
 use crate::import::keys::{KeySink as _, StreamSink};
-use crate::import::progress::unix_millis;
-use crate::import::remote::socket::{Request, encode_command};
 use crate::output;
+use crate::transfer::error::ImportError;
+use crate::transfer::progress::unix_millis;
+use crate::transfer::remote::socket::{Request, encode_command};
 
 /// At least what a payload needs for a field besides its name and value, or for an entry's id.
 const FIELD_OVERHEAD_BYTES: usize = 32;

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use piccolo_json::{Number, Type, Value};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
-use crate::import::error::ImportError;
 use crate::import::keys::BATCH_BYTES_TARGET;
-use crate::import::remote::bulk;
-use crate::import::remote::connection::RetryingConnection;
 use crate::import::source::documents;
+use crate::transfer::error::ImportError;
+use crate::transfer::remote::bulk;
+use crate::transfer::remote::connection::RetryingConnection;
 
 /// Redis does not always parse a number to the nearest double, and increments add up such errors.
 const RELATIVE_ERROR_MAX: f64 = 1e-13;

@@ -13,10 +13,10 @@ use piccolo_schema::ids::ClusterId;
 use super::address::Address;
 use super::socket::{Request, RespSocket, encode_command, is_error, status_or_error_text};
 use crate::deadline::{Deadline, pause};
-use crate::import::error::{ImportError, Replaced};
-use crate::import::progress::print_line;
 use crate::interrupt;
 use crate::tls::is_tls_error;
+use crate::transfer::error::{ImportError, Replaced};
+use crate::transfer::progress::print_line;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -9,7 +9,7 @@ use std::path::Path;
 const MEMORY_BYTES_MAX: usize = if cfg!(test) { 256 } else { 1 << 20 };
 const READ_BUFFER_BYTES: u64 = 16 << 10;
 
-pub(super) struct Spool<'a> {
+pub(crate) struct Spool<'a> {
     directory: &'a Path,
     file: Option<File>,
     file_bytes: u64,
@@ -18,15 +18,15 @@ pub(super) struct Spool<'a> {
 }
 
 impl<'a> Spool<'a> {
-    pub(super) fn new(directory: &'a Path) -> Self {
+    pub(crate) fn new(directory: &'a Path) -> Self {
         Self { directory, file: None, file_bytes: 0, tail: Vec::new() }
     }
 
-    pub(super) fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.file_bytes + self.tail.len() as u64
     }
 
-    pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.tail.len() + bytes.len() <= MEMORY_BYTES_MAX {
             self.tail.extend_from_slice(bytes);
             return Ok(());
@@ -44,23 +44,23 @@ impl<'a> Spool<'a> {
     }
 
     /// Appends bytes with their length, for [`read_item`].
-    pub(super) fn append_item(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn append_item(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.append(&(bytes.len() as u32).to_le_bytes())?;
         self.append(bytes)
     }
 
-    pub(super) fn reader(&self, range: Range<u64>) -> BufReader<impl Read> {
+    pub(crate) fn reader(&self, range: Range<u64>) -> BufReader<impl Read> {
         let capacity = READ_BUFFER_BYTES.min(range.end - range.start);
         BufReader::with_capacity(capacity as usize, RangeReader { spool: self, range })
     }
 
-    pub(super) fn copy_to(&self, range: Range<u64>, out: &mut impl Write) -> io::Result<()> {
+    pub(crate) fn copy_to(&self, range: Range<u64>, out: &mut impl Write) -> io::Result<()> {
         io::copy(&mut self.reader(range), out).map(drop)
     }
 }
 
 /// Replaces `item` with the next bytes that [`Spool::append_item`] has written.
-pub(super) fn read_item(from: &mut impl Read, item: &mut Vec<u8>) -> io::Result<()> {
+pub(crate) fn read_item(from: &mut impl Read, item: &mut Vec<u8>) -> io::Result<()> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;
     item.resize(u32::from_le_bytes(length) as usize, 0);

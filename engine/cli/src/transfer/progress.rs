@@ -85,7 +85,7 @@ impl Progress {
 }
 
 /// A state that is redrawn on a terminal, and otherwise printed periodically.
-pub(super) struct StatusLine {
+pub(crate) struct StatusLine {
     label: &'static str,
     next_output_at: Deadline,
     /// Hidden unless stderr is a terminal.
@@ -93,7 +93,7 @@ pub(super) struct StatusLine {
 }
 
 impl StatusLine {
-    pub(super) fn new(label: &'static str) -> Self {
+    pub(crate) fn new(label: &'static str) -> Self {
         Self::with_bar(label, BARS.add(ProgressBar::hidden()), 0, Duration::ZERO)
     }
 
@@ -104,7 +104,7 @@ impl StatusLine {
         Self { label, next_output_at, bar }
     }
 
-    pub(super) fn update(&mut self, text: impl FnOnce() -> String) {
+    pub(crate) fn update(&mut self, text: impl FnOnce() -> String) {
         if self.is_due() {
             self.show(0, 0, text());
         }
@@ -128,7 +128,7 @@ impl StatusLine {
         format!("{} {text}", self.label)
     }
 
-    pub(super) fn remove(&self) {
+    pub(crate) fn remove(&self) {
         self.bar.finish_and_clear();
     }
 }

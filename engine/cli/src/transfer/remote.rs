@@ -2,6 +2,7 @@
 
 pub(crate) mod address;
 pub(crate) mod bulk;
+pub(crate) mod config;
 pub(crate) mod connection;
 pub(crate) mod content;
 pub(crate) mod info;

@@ -1,5 +1,13 @@
 //! Replays the records of one slot, and yields each key once. A slot can be a whole database, so
-//! the records are sorted by key instead of applied to a table.
+//! the records are sorted by key instead of applied to a table. What may outgrow memory is in a
+//! `sorter` or a `spool`.
+
+pub(crate) mod collection;
+mod list;
+mod renames;
+pub(crate) mod repeats;
+mod sorter;
+pub(crate) mod spool;
 
 use std::io;
 use std::path::Path;
@@ -8,10 +16,10 @@ use piccolo_schema::database::Database;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::records::{self, Alter, Patch, Record};
 
-use super::collection::Collection;
-use super::renames::{self, FinalNames, Name, Renames};
-use super::repeats::Repeats;
-use super::sorter::Sorter;
+use self::collection::Collection;
+use self::renames::{FinalNames, Name, Renames};
+use self::repeats::Repeats;
+use self::sorter::Sorter;
 
 /// Receives whole encoded records.
 pub(crate) type RecordSink<'a> = &'a mut dyn FnMut(&[u8]) -> io::Result<()>;
@@ -33,7 +41,7 @@ pub(crate) enum Value<'a> {
 }
 
 /// Passes the slot's keys to `visit`, including expired ones. `read` supplies the records, twice.
-pub(super) fn replay<'a>(
+pub(crate) fn replay<'a>(
     directory: &'a Path,
     repeats: Repeats,
     read: impl FnMut(RecordSink<'_>) -> io::Result<()>,

@@ -7,7 +7,7 @@ use super::connection::RetryingConnection;
 use super::content::{Item, Read};
 use super::pages::parse_scan_reply;
 use super::socket::{Request, encode_command, is_error};
-use crate::import::error::ImportError;
+use crate::transfer::error::ImportError;
 
 /// A pipeline is sent whole before any reply is read, so this is half of a node's limit.
 pub(crate) const PIPELINE_COMMANDS_MAX: usize = 2048;

@@ -6,7 +6,7 @@ use super::bulk;
 use super::connection::RetryingConnection;
 use super::info::Info;
 use super::socket::is_unavailable;
-use crate::import::error::ImportError;
+use crate::transfer::error::ImportError;
 
 const READ_COMMAND: &[u8] = b"PICCOLO.GETMETA";
 

@@ -12,7 +12,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::identity::Identity;
 use piccolo_tls::rustls::ClientConfig;
 
-use crate::import::error::ImportError;
+use crate::transfer::error::ImportError;
 
 const DEFAULT_SOURCE_PORT: u16 = 6379;
 const DEFAULT_TARGET_PORT: u16 = 7379;

@@ -10,17 +10,17 @@ const RECORD_BYTES_PER_WORD: u64 = 512;
 
 /// By default, every key counts as repeated.
 #[derive(Default)]
-pub(super) struct Repeats {
+pub(crate) struct Repeats {
     /// For 64 counters each: whether it has reached one, and whether two.
     words: Vec<[u64; 2]>,
 }
 
 impl Repeats {
-    pub(super) fn for_records(bytes: u64) -> Self {
+    pub(crate) fn for_records(bytes: u64) -> Self {
         Self { words: vec![[0; 2]; (bytes / RECORD_BYTES_PER_WORD).min(WORDS_MAX) as usize] }
     }
 
-    pub(super) fn add(&mut self, database: Database, key: &[u8]) {
+    pub(crate) fn add(&mut self, database: Database, key: &[u8]) {
         if let Some((index, bit)) = self.locate(database, key) {
             let [once, twice] = &mut self.words[index];
             *twice |= *once & bit;
@@ -28,7 +28,7 @@ impl Repeats {
         }
     }
 
-    pub(super) fn is_single(&self, database: Database, key: &[u8]) -> bool {
+    pub(crate) fn is_single(&self, database: Database, key: &[u8]) -> bool {
         self.locate(database, key).is_some_and(|(index, bit)| self.words[index][1] & bit == 0)
     }
 

@@ -17,7 +17,7 @@ use piccolo_store::records::{Alter, Record};
 use piccolo_store::{KeyHasher, Tables};
 
 use super::list::List;
-use super::replay::malformed;
+use super::malformed;
 use super::sorter::Sorter;
 
 const MEMORY_BYTES_MAX: usize = if cfg!(test) { 512 } else { 16 << 20 };
@@ -41,7 +41,7 @@ pub(crate) struct Collection<'a> {
 }
 
 impl<'a> Collection<'a> {
-    pub(super) fn new(kind: CollectionType, directory: &'a Path) -> Self {
+    pub(crate) fn new(kind: CollectionType, directory: &'a Path) -> Self {
         Self {
             kind,
             // A filter's blocks have to be sorted.
@@ -55,7 +55,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    pub(super) fn apply(&mut self, operations: &[u8]) -> io::Result<()> {
+    pub(crate) fn apply(&mut self, operations: &[u8]) -> io::Result<()> {
         let is_full = |it: &mut Tables| it.bytes() + operations.len() > MEMORY_BYTES_MAX;
         if let Some(tables) = self.in_memory.take_if(is_full) {
             let (mut encoded, mut count) = (Vec::new(), 0);
@@ -151,7 +151,7 @@ impl<'a> Collection<'a> {
 
     /// Passes each element that is live at `now` to `visit`, with its expiry time. Lists, streams
     /// and small collections are in the order that a node has.
-    pub(super) fn visit(
+    pub(crate) fn visit(
         &mut self,
         now: UnixMillis,
         mut visit: impl FnMut(Element<'_>, Option<UnixMillis>) -> io::Result<()>,

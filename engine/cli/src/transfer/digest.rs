@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 const EXPIRY_BUCKET_RANGE_SECONDS: i64 = 7 * 86_400;
 
 /// Checksums by the second in which keys expire, so expiry between two passes is not a change.
-pub(super) struct KeyspaceChecksum {
+pub(crate) struct KeyspaceChecksum {
     hash_sums_by_expiry_second: BTreeMap<i64, u64>,
     /// Keys that expire in this Unix second or later share one sum.
     last_expiry_bucket_second: i64,
@@ -16,7 +16,7 @@ pub(super) struct KeyspaceChecksum {
 impl KeyspaceChecksum {
     /// An empty checksum for an import that began at `start`, in Unix milliseconds. Checksums that
     /// are compared must have the same `start`.
-    pub(super) fn new(start: i64) -> Self {
+    pub(crate) fn new(start: i64) -> Self {
         Self {
             hash_sums_by_expiry_second: BTreeMap::new(),
             last_expiry_bucket_second: start / 1000 + EXPIRY_BUCKET_RANGE_SECONDS,
@@ -25,14 +25,14 @@ impl KeyspaceChecksum {
 
     /// Adds the key's hash to the sum for the second in which it expires; `expiry` is in Unix
     /// milliseconds.
-    pub(super) fn add(&mut self, key_and_value: impl Hash, expiry: Option<i64>) {
+    pub(crate) fn add(&mut self, key_and_value: impl Hash, expiry: Option<i64>) {
         let second = expiry.map_or(i64::MAX, |at| self.last_expiry_bucket_second.min(at / 1000));
         let sum = self.hash_sums_by_expiry_second.entry(second).or_default();
         *sum = sum.wrapping_add(hash(key_and_value));
     }
 
     /// Whether both cover the same keys and values, ignoring keys that have expired by `now`.
-    pub(super) fn matches(&self, other: &Self, now: i64) -> bool {
+    pub(crate) fn matches(&self, other: &Self, now: i64) -> bool {
         // The clock of the source may be a little ahead.
         let live = |digest: &Self| {
             let sums_by_expiry = digest.hash_sums_by_expiry_second.range(now / 1000 + 2..);
@@ -43,7 +43,7 @@ impl KeyspaceChecksum {
 }
 
 /// A hash that is stable within one process.
-pub(super) fn hash(value: impl Hash) -> u64 {
+pub(crate) fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()

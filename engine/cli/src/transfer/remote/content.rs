@@ -9,7 +9,7 @@ use piccolo_schema::collection::{
 
 use super::pages::{filter_chunk_request, parse_filter_chunk};
 use super::socket::{Request, encode_command};
-use crate::import::digest::hash;
+use crate::transfer::digest::hash;
 
 /// A stream that exceeds one page may have long entries, so it is read in shorter pages.
 const LARGE_STREAM_PAGE_ENTRIES: usize = 32;

@@ -7,7 +7,7 @@ use piccolo_resp::value;
 use piccolo_schema::database::Database;
 
 use super::connection::RetryingConnection;
-use crate::import::error::ImportError;
+use crate::transfer::error::ImportError;
 
 /// The reply to `INFO`.
 pub(crate) struct Info(String);
