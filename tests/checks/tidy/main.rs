@@ -8,6 +8,7 @@ mod default_build;
 mod deployment;
 mod features;
 mod layers;
+mod layout;
 mod node_interface;
 mod packages;
 mod portability;
