@@ -55,19 +55,8 @@ pub(super) enum CallPlan {
     PagedAfterGathering(PagedPlan),
     /// A dry run in each slot precedes the writes, as with JSON.MSET.
     AllOrNothing,
-    // The others are those of `CrossSlotPlan`.
-    Rename {
-        replaces: bool,
-    },
-    Copy,
-    MoveElement,
-    MoveMember,
-    SetIfNoneExist,
-    SetMany,
-    ReadCopies,
-    ReadStreams,
-    Bitop,
-    MergeHyperLogLogs,
+    /// By the steps that its row in the command table names, as with RENAME.
+    CrossSlot(CrossSlotPlan),
 }
 
 /// How a coordinator combines collections of any size.
@@ -120,16 +109,10 @@ pub(super) fn plan_call(
     }
     match (TaskPlan::of(command), command.cross_slot()) {
         (task @ (TaskPlan::Sweep(_) | TaskPlan::Split(_)), _) => CallPlan::Task(task),
-        (_, Some(CrossSlotPlan::Rename { replaces })) => CallPlan::Rename { replaces },
-        (_, Some(CrossSlotPlan::Copy)) => CallPlan::Copy,
-        (_, Some(CrossSlotPlan::MoveElement)) => CallPlan::MoveElement,
-        (_, Some(CrossSlotPlan::MoveMember)) => CallPlan::MoveMember,
-        (_, Some(CrossSlotPlan::SetIfNoneExist)) => CallPlan::SetIfNoneExist,
-        (_, Some(CrossSlotPlan::SetMany)) => CallPlan::SetMany,
-        (_, Some(CrossSlotPlan::ReadCopies)) => CallPlan::ReadCopies,
-        (_, Some(CrossSlotPlan::ReadStreams)) => CallPlan::ReadStreams,
-        (_, Some(CrossSlotPlan::Bitop)) => CallPlan::Bitop,
-        (_, Some(CrossSlotPlan::MergeHyperLogLogs)) => CallPlan::MergeHyperLogLogs,
+        // SORT and the pops have a task, which also serves them outside of transactions.
+        (_, Some(plan)) if !matches!(plan, CrossSlotPlan::Sort | CrossSlotPlan::FirstNonEmpty) => {
+            CallPlan::CrossSlot(plan)
+        }
         _ if command.is_all_or_nothing() => CallPlan::AllOrNothing,
         (TaskPlan::Gather, _) if context.members.lacking(PAGING_FEATURES) == 0 => {
             // A forwarded command does not say which plan its client's shard has chosen.

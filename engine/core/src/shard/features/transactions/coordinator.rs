@@ -4,6 +4,7 @@
 //! | part | what it does |
 //! |---|---|
 //! | [`attempt`] | the locks and the commit of one attempt |
+//! | [`commit`], [`retries`] | what precedes every commit; what a failed attempt passes on |
 //! | [`batch`] | commits several transactions as one |
 //! | [`submit`], [`group_commit`] | the batches of a hot slot: at the sender, and at its leader |
 //! | [`forwarded`] | the transactions of other nodes' clients, if this node leads all their slots |
@@ -22,6 +23,7 @@
 pub(crate) mod attempt;
 pub(super) mod batch;
 mod commands;
+mod commit;
 mod empty_keys;
 mod executed;
 pub(crate) mod forwarded;
@@ -32,6 +34,7 @@ mod permission;
 pub(super) mod pipelined;
 pub(crate) mod queues;
 pub(crate) mod resolution;
+pub(super) mod retries;
 pub(crate) mod submit;
 mod time;
 mod values;
@@ -41,14 +44,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_command::cross_slot::CrossSlotPlan;
-use piccolo_command::function::Catalog;
 use piccolo_command::script::gauges::ScriptOrigin;
 use piccolo_command::script::{Caller, CrossSlotScripts};
 use piccolo_command::spec::Flags;
 use piccolo_command::{Place, cross_slot};
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{ORDERED_MESSAGES, TRANSACTION_TIME};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
@@ -60,13 +61,10 @@ use super::dispatch::{coordinator, coordinator_as};
 use super::exec::{QueueIndexAndReply, unit_request};
 use super::member::Member;
 use super::per_slot::PerSlot;
-use super::plan::{AttemptPlan, EarlierAttempts, plan_attempt};
+use super::plan::{AttemptPlan, plan_attempt};
 use super::queue::{QueuedCommand, WatchedKey, exec_task};
 use crate::shard::features::keyspace::sweep::SweepSettings;
-use crate::shard::features::messaging::with_messaging;
-use crate::shard::features::scripts::libraries::with_libraries;
 use crate::shard::features::users::authority::Authority;
-use crate::shard::mesh::work::PeerWrite;
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult, into_reply};
 use crate::shard::protocol::step::{AttemptIds, ReplyFormat, RunMode, Step, StepAnswer};
@@ -78,10 +76,12 @@ use crate::stats::gauge::Gauge;
 use crate::stats::transactions::TransactionGauges;
 use attempt::{Attempt, AttemptError};
 use commands::Call;
+use commit::Conditions;
 use empty_keys::EmptyKeys;
 use executed::Executed;
-use passes::{Passes, can_guess};
+use passes::Passes;
 use permission::is_write_for_pause;
+use retries::EarlierAttempts;
 use time::TimeChoice;
 
 /// How long a transaction is repeated while a slot has no leader. A failover takes less.
@@ -272,10 +272,13 @@ impl Coordinator {
         program: &Program<'_>,
         mut earlier: EarlierAttempts,
     ) -> Result<Option<Vec<Vec<u8>>>, Failure> {
-        let (mut started_at, mut time) = (task::now().moment, TimeChoice::NOW);
+        // The time for retries counts from here, without the waits that were no failed attempts.
+        let mut started_at = task::now().moment;
         loop {
             let Some(waited) = self.await_permission(program).await? else { return Ok(None) };
             started_at = started_at + waited;
+
+            // Two plans take no locks here. If they decline the program, nothing has changed.
             let copies = match plan_attempt(self, program, &earlier) {
                 AttemptPlan::InOneSlot(slot) => {
                     if let Some(replies) = self.try_in_slot(slot, program).await? {
@@ -296,70 +299,72 @@ impl Coordinator {
                 AttemptPlan::OnCopies(copies) => Some(copies),
                 AttemptPlan::InSlots => None,
             };
+
             let mut attempt = Attempt::new(self.ids.next());
             attempt.awaits_apply = self.awaits_apply;
-            call::set_deadline(self.forwarded.map(|it| it.execution));
-            let result = self.make_attempt(&mut attempt, &earlier, time, program, copies).await;
+            attempt.commit_deadline = self.forwarded.map(|deadlines| deadlines.commit);
+            call::set_deadline(self.forwarded.map(|deadlines| deadlines.execution));
+            let result = self.make_attempt(&mut attempt, &earlier, program, copies).await;
             call::set_deadline(None);
             let error = match result {
                 Ok(executed) => {
                     self.count_outcome(&self.gauges.committed);
                     return self.publish_and_finish(attempt, executed).await.map(Some);
                 }
-                Err(error) => error,
-            };
-            let stops_guessing = attempt.is_guessing_refused && !earlier.is_guessing_refused;
-            let fails_fast = matches!(error, AttemptError::Unreachable)
-                && !stops_guessing
-                && with_shard(|shard| shard.env.context.is_cache());
-            earlier.is_guessing_refused |= stops_guessing;
-            let elapsed = task::now().moment.since(started_at);
-            let may_retry =
-                self.may_retry(&error, elapsed) && (!fails_fast || elapsed < CACHE_RETRY_TIME_MAX);
-            match error {
-                AttemptError::Unknown(failure) => {
+                // An abort could undo a part of the commit, and a retry could write twice.
+                Err(AttemptError::Unknown(failure)) => {
                     self.count_outcome(&self.gauges.unknown);
                     return Err(failure);
                 }
-                AttemptError::Conflict(slots) if may_retry => {
-                    self.gauges.conflict_retries.add(1);
-                    earlier.must_run_alone &=
-                        program.script().is_none() || earlier.submission_count >= SUBMISSIONS_MAX;
-                    earlier.contended_slots.extend(slots);
-                    attempt.abort().await;
-                }
-                AttemptError::Time(next) if may_retry || time == TimeChoice::NOW => {
-                    time = next;
-                    attempt.abort().await;
-                }
-                AttemptError::Forbidden => attempt.abort().await,
-                AttemptError::Early(moment) => {
-                    attempt.abort().await;
-                    wait::until(moment).await;
-                    (earlier.has_awaited_clock, started_at) = (true, task::now().moment);
-                }
-                AttemptError::Lost | AttemptError::Unreachable if may_retry => {
-                    self.gauges.lost_lock_retries.add(1);
-                    if attempt.is_guessing_refused || fails_fast {
-                        // The next attempt may not need the slot that does not answer.
-                        attempt.abort_in_background();
-                    } else {
-                        attempt.abort().await;
-                    }
-                    wait::for_next_turn().await;
-                }
-                error => return Err(self.give_up(attempt, program, error)),
+                Err(error) => error,
+            };
+
+            let elapsed = task::now().moment.since(started_at);
+            if !self.may_retry(&attempt, &error, &earlier, elapsed) {
+                return Err(self.give_up(attempt, program, error));
+            }
+            if matches!(error, AttemptError::Conflict(_)) && program.script().is_some() {
+                earlier.must_run_alone &= earlier.submission_count >= SUBMISSIONS_MAX;
+            }
+            let waits_for_clock = matches!(error, AttemptError::Early(_));
+            earlier.is_guessing_refused |= attempt.is_guessing_refused;
+            abort_for_retry(attempt, &error).await;
+            self.prepare_retry(&mut earlier, error).await;
+            if waits_for_clock {
+                started_at = task::now().moment;
             }
         }
     }
 
-    /// Whether there is time for another attempt.
-    fn may_retry(&self, error: &AttemptError, elapsed: Duration) -> bool {
-        let is_unreachable = matches!(error, AttemptError::Unreachable);
-        match self.forwarded {
-            Some(deadlines) if is_unreachable || call::has_passed(deadlines.execution) => false,
-            None if is_unreachable => elapsed < UNREACHABLE_RETRY_TIME_MAX,
-            _ => elapsed < RETRY_TIME_MAX,
+    /// Whether another attempt may follow one that has failed, `elapsed` after the first began.
+    fn may_retry(
+        &self,
+        attempt: &Attempt,
+        error: &AttemptError,
+        earlier: &EarlierAttempts,
+        elapsed: Duration,
+    ) -> bool {
+        let is_overdue = self.forwarded.is_some_and(|limits| call::has_passed(limits.execution));
+        let has_time = elapsed < RETRY_TIME_MAX && !is_overdue;
+        // Only a wrong guess may have led to the slot that does not answer.
+        let stops_guessing = attempt.is_guessing_refused && !earlier.is_guessing_refused;
+        match error {
+            AttemptError::Conflict(_) | AttemptError::Lost => has_time,
+            // However long the first attempt has taken, one with a better time follows.
+            AttemptError::Time(_) => has_time || earlier.time == TimeChoice::NOW,
+            // The first happens only once, and `await_permission` ends the second.
+            AttemptError::Early(_) | AttemptError::Forbidden => true,
+            // Its sender has more time to wait for a failover.
+            AttemptError::Unreachable if self.is_forwarded() => false,
+            AttemptError::Unreachable if is_cache() && !stops_guessing => {
+                elapsed < CACHE_RETRY_TIME_MAX
+            }
+            AttemptError::Unreachable => elapsed < UNREACHABLE_RETRY_TIME_MAX,
+            AttemptError::MustRunAlone
+            | AttemptError::BlockedClient
+            | AttemptError::Interrupted
+            | AttemptError::Refused(_)
+            | AttemptError::Unknown(_) => false,
         }
     }
 
@@ -392,34 +397,15 @@ impl Coordinator {
         }
     }
 
-    /// Publishes the messages of a committed attempt under its locks, so that those of a
-    /// conflicting transaction come later.
-    async fn publish_and_finish(
-        &self,
-        attempt: Attempt,
-        executed: Executed,
-    ) -> Result<Vec<Vec<u8>>, Failure> {
-        if executed.leaderships.is_some() {
-            let replies = executed.publish().await;
-            attempt.check_messages(replies.is_ok()).await;
-            attempt.finish().await;
-            replies
-        } else {
-            attempt.finish().await;
-            executed.publish().await
-        }
-    }
-
-    /// Waits for the slots in which earlier attempts have found locks, and then executes and
-    /// commits the program.
+    /// Takes the locks, executes the program, and commits it.
     async fn make_attempt(
         &self,
         attempt: &mut Attempt,
         earlier: &EarlierAttempts,
-        time: TimeChoice,
         program: &Program<'_>,
         copies: Option<on_copies::Plan<'_>>,
     ) -> Result<Executed, AttemptError> {
+        // These two steps may wait for other nodes, so they precede the first lock.
         let libraries = self.version_of_libraries(program).await?;
         let contended = &earlier.contended_slots;
         let empty_keys =
@@ -428,27 +414,47 @@ impl Coordinator {
                 None => None,
             };
         let reduced =
-            empty_keys.as_ref().map(|it| Program { commands: vec![&it.reduced], ..*program });
+            empty_keys.as_ref().map(|keys| Program { commands: vec![&keys.reduced], ..*program });
         let program = reduced.as_ref().unwrap_or(program);
-        attempt.wait_for_slots(&earlier.contended_slots).await?;
-        attempt.choose_time(if all_support(TRANSACTION_TIME) { time } else { TimeChoice::PerSlot });
-        let started_at = task::now().moment;
-        let result = if program.script().is_some() {
-            Box::pin(self.run_in_passes(
-                attempt,
-                program,
-                !earlier.is_guessing_refused && can_guess(),
-            ))
-            .await
+
+        attempt.begin(earlier).await?;
+        let mut executed = if program.script().is_some() {
+            Box::pin(self.run_with_scripts(attempt, earlier, program)).await?
         } else {
-            self.run_program(attempt, program, copies).await
+            self.run_program(attempt, program, copies).await?
         };
+
+        if let Some(keys) = &empty_keys {
+            Box::pin(keys.confirm()).await?;
+        }
+        if self.is_forwarded() && executed.reply_bytes > batch::BATCH_REPLY_BYTES_MAX {
+            return Err(AttemptError::MustRunAlone);
+        }
+        self.await_lease().await;
+        let origin = self.forwarded.and_then(|deadlines| deadlines.origin);
+        let conditions = Conditions {
+            may_await_clock: !earlier.has_awaited_clock,
+            may_await_libraries: !self.is_forwarded(),
+            libraries,
+            origins: origin.as_slice(),
+            writes: || is_write_for_pause(program),
+        };
+        self.commit(attempt, &mut executed, conditions).await?;
+        Ok(executed)
+    }
+
+    /// Executes a program that has scripts, and records whether they are too slow for a batch.
+    async fn run_with_scripts(
+        &self,
+        attempt: &mut Attempt,
+        earlier: &EarlierAttempts,
+        program: &Program<'_>,
+    ) -> Result<Executed, AttemptError> {
+        let started_at = task::now().moment;
+        let result = self.run_in_passes(attempt, program, earlier.may_guess()).await;
         // A run without guesses says nothing about the script's time in a batch, unless it fails.
         let is_typical = !earlier.is_guessing_refused || result.is_err();
-        if program.script().is_some()
-            && is_typical
-            && !matches!(result, Err(AttemptError::Conflict(_)))
-        {
+        if is_typical && !matches!(result, Err(AttemptError::Conflict(_))) {
             if self.is_forwarded() || earlier.must_run_alone || self.is_slow(program) {
                 // The script's CPU time must count, and the clock is read once per turn.
                 wait::for_next_turn().await;
@@ -456,36 +462,7 @@ impl Coordinator {
             let duration = task::now().moment.since(started_at + attempt.shared_wait);
             self.record_duration(program, duration, result.is_ok());
         }
-        let mut executed = result?;
-        if let Some(keys) = &empty_keys {
-            Box::pin(keys.confirm()).await?;
-        }
-        self.await_lease().await;
-        attempt.confirm_time(!earlier.has_awaited_clock).await?;
-        if !executed.messages.is_empty() && all_support(ORDERED_MESSAGES) {
-            executed.leaderships =
-                Some(attempt.keep_locks_until_published(&executed.messages).await?);
-        }
-        // The transaction takes effect while it has all its locks, so its code must be current now.
-        if self.version_of_libraries(program).await? != libraries {
-            return Err(AttemptError::Lost);
-        }
-        // The keys are still locked, so none can change before its TRACK arrives.
-        if !executed.read_keys.is_empty() {
-            let keys = std::mem::take(&mut executed.read_keys);
-            with_messaging(|messaging, shard| messaging.tracking.track_reads_of_task(shard, keys));
-        }
-        if let Some(deadlines) = self.forwarded {
-            if executed.reply_bytes > batch::BATCH_REPLY_BYTES_MAX {
-                return Err(AttemptError::MustRunAlone);
-            }
-            confirm_awaited(deadlines.origin.as_slice())?;
-            attempt.commit_deadline = Some(deadlines.commit);
-            call::set_deadline(attempt.commit_deadline);
-        }
-        self.confirm_permission(|| is_write_for_pause(program))?;
-        attempt.commit().await?;
-        Ok(executed)
+        result
     }
 
     async fn run_in_passes(
@@ -557,21 +534,8 @@ impl Coordinator {
         if !program.calls_function() {
             return Ok(None);
         }
-        if self.is_forwarded() {
-            return self.leased_libraries().map(Some);
-        }
-        Ok(Some(with_libraries(&self.scripts.libraries, Catalog::version).await?))
-    }
-
-    /// The version of the function libraries, for a submitted transaction. That has no time to wait
-    /// for a lease, which is only requested for the next one.
-    fn leased_libraries(&self) -> Result<u64, AttemptError> {
-        with_shard(|shard| shard.env.context.start_using_functions());
-        let mut libraries = self.scripts.libraries.lock();
-        libraries
-            .current(task::now().moment)
-            .map(Catalog::version)
-            .or(Err(AttemptError::MustRunAlone))
+        let version = self.library_version(!self.is_forwarded()).await?;
+        version.map(Some).ok_or(AttemptError::MustRunAlone)
     }
 
     /// Runs a script, or a command on several slots. A script is first tried in its slot.
@@ -606,12 +570,20 @@ impl Coordinator {
     }
 }
 
-/// Fails if the client of a submitted transaction may have got `UNKNOWN`. Call it with all locks: a
-/// client that gets the error later cannot read the old values.
-fn confirm_awaited(origins: &[PeerWrite]) -> Result<(), AttemptError> {
-    let are_awaited =
-        with_shard(|shard| origins.iter().all(|it| shard.slots.is_awaited(&shard.env.context, it)));
-    if are_awaited { Ok(()) } else { Err(AttemptError::MustRunAlone) }
+/// Releases the locks of a failed attempt, for which the next attempt would wait.
+async fn abort_for_retry(attempt: Attempt, error: &AttemptError) {
+    // The next attempt may not need a slot that does not answer: a wrong guess may have led there.
+    // And the client of a cache does not wait for such a slot.
+    let skips_answers = match error {
+        AttemptError::Lost => attempt.is_guessing_refused,
+        AttemptError::Unreachable => attempt.is_guessing_refused || is_cache(),
+        _ => false,
+    };
+    if skips_answers { attempt.abort_in_background() } else { attempt.abort().await }
+}
+
+fn is_cache() -> bool {
+    with_shard(|shard| shard.env.context.is_cache())
 }
 
 fn all_support(feature: u64) -> bool {

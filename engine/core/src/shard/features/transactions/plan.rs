@@ -3,14 +3,13 @@
 //! An EXEC that [joins its pipeline](joins_pipeline) gets a [`PipelinePlan`], and any other an
 //! [`ExecPlan`]. If that is `Coordinator`, each attempt gets an [`AttemptPlan`].
 
-use std::collections::BTreeSet;
-
 use piccolo_command::Place;
 use piccolo_command::script::{Locality, ScriptingState};
 use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 
+use super::coordinator::retries::EarlierAttempts;
 use super::coordinator::{Coordinator, Program, is_publish, on_copies, only_slot, shared_slot};
 use super::dispatch::{are_available, can_exec_at_once, may_reach_other_slots};
 use super::exec::QueueIndexAndReply;
@@ -67,18 +66,6 @@ pub(super) enum AttemptPlan<'a> {
     InSlots,
 }
 
-/// What a coordinator has learned from its earlier attempts.
-#[derive(Default)]
-pub(super) struct EarlierAttempts {
-    pub(super) has_left_slot: bool,
-    pub(super) must_run_alone: bool,
-    pub(super) submission_count: usize,
-    pub(super) is_guessing_refused: bool,
-    /// The coordinator has waited once, without locks, for a leader's clock.
-    pub(super) has_awaited_clock: bool,
-    pub(super) contended_slots: BTreeSet<Slot>,
-}
-
 /// Whether the transaction of this EXEC can run with the others that its client has pipelined.
 #[inline(never)]
 pub(crate) fn joins_pipeline(
@@ -127,9 +114,13 @@ pub(crate) fn plan_exec(
         Path::ExecOfLibraries.count();
         return ExecPlan::Libraries;
     }
-    let is_atomic = are_available(&env.context, listener_kind)
-        && exec_needs_coordinator(&env.context, &mut slots.scripts, queue, watched)
-        || listener_kind == ListenerKind::Cluster && spans_slots(queue, watched);
+    let is_atomic = if listener_kind == ListenerKind::Cluster {
+        // A cluster client expects the keys of one hash slot to change atomically.
+        spans_slots(queue, watched)
+    } else {
+        are_available(&env.context, listener_kind)
+            && exec_needs_coordinator(&env.context, &mut slots.scripts, queue, watched)
+    };
     if !is_atomic {
         Path::ExecPerSlot.count();
         ExecPlan::PerSlot

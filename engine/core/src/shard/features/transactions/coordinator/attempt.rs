@@ -16,12 +16,13 @@ use std::time::Duration;
 
 use piccolo_command::pubsub::Message;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::RELEASE_0_7;
+use piccolo_schema::features::{RELEASE_0_7, TRANSACTION_TIME};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::{CommitStep, ShardMessage};
 use piccolo_schema::time::{Moment, UnixMillis};
 
 use super::all_support;
+use super::retries::EarlierAttempts;
 use super::time::{AttemptTime, TimeChoice};
 use crate::shard::features::transactions::leader::KEPT_LOCKS_TIME_MIN;
 use crate::shard::protocol::failure::{Cause, Failure, Reason};
@@ -172,16 +173,25 @@ impl Attempt {
         Self { id, renewed_at: task::now().moment, ..Self::default() }
     }
 
+    /// Waits for the slots in which earlier attempts have found locks, and then fixes the time of
+    /// all commands. An earlier time would lag behind by that wait, and show expired keys.
+    pub(super) async fn begin(&mut self, earlier: &EarlierAttempts) -> Result<(), AttemptError> {
+        // A batch may have locked its hot slot before it formed.
+        if self.participants.is_empty() {
+            self.wait_for_slots(&earlier.contended_slots).await?;
+        }
+        let choice = if all_support(TRANSACTION_TIME) { earlier.time } else { TimeChoice::PerSlot };
+        self.time = AttemptTime::new(choice, task::now());
+        Ok(())
+    }
+
     /// Locks whole slots, before any other step. Attempts wait only here, and in ascending order of
     /// slots, so they cannot deadlock.
     pub(super) async fn wait_for_slots(
         &mut self,
         slots: &BTreeSet<Slot>,
     ) -> Result<(), AttemptError> {
-        debug_assert!(
-            slots.first().is_none_or(|first| self.participants.range(first..).next().is_none()),
-            "an attempt waits for slots in ascending order"
-        );
+        debug_assert!(self.participants.is_empty(), "an attempt that waits holds no other lock");
         for &slot in slots {
             self.renew_locks_if_due().await?;
             self.participants
@@ -189,11 +199,6 @@ impl Attempt {
             complete_steps(vec![Step::Lock(self.id).to(slot, Database::FIRST)]).await?;
         }
         Ok(())
-    }
-
-    /// Fixes the time of all later commands.
-    pub(super) fn choose_time(&mut self, choice: TimeChoice) {
-        self.time = AttemptTime::new(choice, task::now());
     }
 
     /// The time for commands that the coordinator runs itself.

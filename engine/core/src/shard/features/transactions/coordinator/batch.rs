@@ -6,16 +6,15 @@ mod execution;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use piccolo_schema::features::ORDERED_MESSAGES;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Moment;
 
+use super::Coordinator;
 use super::attempt::{Attempt, AttemptError};
+use super::commit::Conditions;
 use super::executed::Executed;
-use super::passes::can_guess;
-use super::time::TimeChoice;
-use super::{Coordinator, all_support, confirm_awaited};
+use super::retries::EarlierAttempts;
 use crate::shard::features::transactions::member::Member;
 use crate::shard::mesh::work::PeerWrite;
 use crate::shard::protocol::failure::{Cause, Failure};
@@ -34,13 +33,13 @@ pub(super) const BATCH_REPLY_BYTES_MAX: usize = 8 << 20;
 pub(super) struct Batch<'a> {
     /// The batch may drop the last ones, which its outcome then does not concern.
     pub(super) members: Vec<&'a Member>,
-    /// The slots for which each attempt first waits. If there are none, a conflict ends the batch.
-    pub(super) contended_slots: BTreeSet<Slot>,
+    /// If the batch starts without a contended slot, a conflict ends it.
+    pub(super) earlier: EarlierAttempts,
     /// The earliest time at which a member's client is told that the outcome is unknown.
     pub(super) deadline: Option<Moment>,
     /// The requests of members that their senders can cancel.
     pub(super) origins: Vec<PeerWrite>,
-    /// The first attempt, if that has locked `contended_slots` already.
+    /// The first attempt, if that has locked the contended slots already.
     pub(super) locked: Option<Attempt>,
     /// The slots of each member that has run.
     pub(super) used_slots: Vec<BTreeSet<Slot>>,
@@ -60,67 +59,61 @@ pub(super) enum Outcome {
 }
 
 impl Coordinator {
+    /// Makes attempts until one commits, or the members should rather run alone.
     pub(super) async fn execute_batch(&self, batch: &mut Batch<'_>) -> Outcome {
-        let (now, mut time) = (task::now().moment, TimeChoice::NOW);
+        // A member that goes back needs half of its time for attempts of its own.
+        let now = task::now().moment;
         let time_left = batch.deadline.map_or(Duration::MAX, |deadline| deadline.since(now));
         let gives_up_at = now + FIRST_PHASE_TIME_MAX.min(time_left / 2);
-        let mut guesses = can_guess();
+        let is_group_commit = !batch.earlier.contended_slots.is_empty();
         loop {
-            let (locked, mut execution) =
-                (batch.locked.take(), Execution { guesses, ..Execution::default() });
-            let unlocked =
-                if locked.is_some() { BTreeSet::new() } else { batch.contended_slots.clone() };
-            let mut attempt = locked.unwrap_or_else(|| Attempt::new(self.ids.next()));
+            let mut execution = Execution::default();
+            let mut attempt = batch.locked.take().unwrap_or_else(|| Attempt::new(self.ids.next()));
+            attempt.commit_deadline = batch.deadline;
             call::set_deadline(Some(gives_up_at));
-            let result =
-                self.attempt_batch(&mut attempt, batch, (&unlocked, time), &mut execution).await;
+            let result = self.attempt_batch(&mut attempt, batch, &mut execution).await;
             call::set_deadline(None);
-            let failure = match result {
+            let error = match result {
                 Ok(executed) => return self.finish_batch(attempt, batch, executed).await,
                 Err(AttemptError::Unknown(error)) => return Outcome::Unknown(error),
-                Err(failure) => failure,
+                Err(error) => error,
             };
+
+            // A simple member fails by itself only if one of its watched keys has changed.
+            let failed_member = execution.failed_member;
             let mut failed_slots = std::mem::take(&mut attempt.failed_slots);
-            if execution.failed_member.is_some_and(|at| batch.members[at].is_simple(&self.locator))
-            {
+            if failed_member.is_some_and(|at| batch.members[at].is_simple(&self.locator)) {
                 failed_slots.extend(attempt.pass.slots_with_changed_watch());
             }
-            guesses &= !attempt.is_guessing_refused;
+            batch.earlier.is_guessing_refused |= attempt.is_guessing_refused;
             attempt.abort_in_background();
             // Lets the abort precede the next attempt.
             wait::for_spawned_tasks().await;
+
             let may_retry = task::now().moment < gives_up_at;
-            if let Some(at @ 1..) = execution.failed_member {
-                // Otherwise the first members could run again for each later one.
-                let must_follow = matches!(failure, AttemptError::BlockedClient) && may_retry;
-                if must_follow || !batch.members[at].is_simple(&self.locator) {
-                    batch.members.truncate(at + usize::from(!must_follow));
-                }
-                if must_follow {
+            if let Some(at @ 1..) = failed_member {
+                // The earlier members commit first, and may serve that blocked client.
+                if matches!(error, AttemptError::BlockedClient) && may_retry {
+                    batch.members.truncate(at);
                     continue;
                 }
+                // Otherwise the first members could run again for each later one.
+                if !batch.members[at].is_simple(&self.locator) {
+                    batch.members.truncate(at + 1);
+                }
             }
-            let is_group_commit = !batch.contended_slots.is_empty();
-            match failure {
-                AttemptError::Conflict(slots) if may_retry => {
+            match error {
+                // A pipeline's members on these slots join the group commit there instead.
+                AttemptError::Conflict(slots) if may_retry && !is_group_commit => {
                     self.gauges.conflict_retries.add(1);
-                    if !is_group_commit {
-                        return Outcome::Failed(slots.into_iter().collect());
-                    }
-                    batch.contended_slots.extend(slots);
+                    return Outcome::Failed(slots.into_iter().collect());
                 }
-                AttemptError::Time(next) if may_retry => time = next,
-                AttemptError::Lost if may_retry => {
-                    self.gauges.lost_lock_retries.add(1);
-                    wait::for_next_turn().await;
+                AttemptError::Conflict(_) | AttemptError::Time(_) | AttemptError::Lost
+                    if may_retry =>
+                {
+                    self.prepare_retry(&mut batch.earlier, error).await;
                 }
-                _ => {
-                    return batch.outcome_of(
-                        &self.locator,
-                        (failure, execution.failed_member),
-                        failed_slots,
-                    );
-                }
+                _ => return batch.outcome_of(&self.locator, error, failed_member, failed_slots),
             }
         }
     }
@@ -129,24 +122,18 @@ impl Coordinator {
         &self,
         attempt: &mut Attempt,
         batch: &mut Batch<'_>,
-        (unlocked, time): (&BTreeSet<Slot>, TimeChoice),
         execution: &mut Execution,
     ) -> Result<Executed, AttemptError> {
-        attempt.commit_deadline = batch.deadline;
-        attempt.wait_for_slots(unlocked).await?;
-        attempt.choose_time(time);
+        attempt.begin(&batch.earlier).await?;
         let mut executed = execution.run(self, attempt, batch).await?;
-        attempt.confirm_time(false).await?;
-        if !executed.messages.is_empty() && all_support(ORDERED_MESSAGES) {
-            executed.leaderships =
-                Some(attempt.keep_locks_until_published(&executed.messages).await?);
-        }
-        if execution.libraries.is_some() && self.leased_libraries().ok() != execution.libraries {
-            return Err(AttemptError::Lost);
-        }
-        confirm_awaited(&batch.origins)?;
-        self.confirm_permission(|| batch.members.iter().any(|member| member.writes()))?;
-        attempt.commit().await?;
+        let conditions = Conditions {
+            may_await_clock: false,
+            may_await_libraries: false,
+            libraries: execution.libraries,
+            origins: &batch.origins,
+            writes: || batch.members.iter().any(|member| member.writes()),
+        };
+        self.commit(attempt, &mut executed, conditions).await?;
         Ok(executed)
     }
 
@@ -173,7 +160,8 @@ impl Batch<'_> {
     fn outcome_of(
         &self,
         locator: &Locator,
-        (error, member): (AttemptError, Option<usize>),
+        error: AttemptError,
+        member: Option<usize>,
         failed_slots: BTreeSet<Slot>,
     ) -> Outcome {
         match member {

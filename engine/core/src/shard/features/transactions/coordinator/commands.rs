@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use piccolo_command::blocking::{Blocking, encode_with_keys};
 use piccolo_command::combine::gathering;
-use piccolo_command::cross_slot::{self, Copies, MultiSet};
+use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan, MultiSet};
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::script::repetition::Certainty;
 use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
@@ -132,7 +132,10 @@ impl Call<'_> {
                 _ => {}
             }
             if command.messaging().is_some() {
-                self.attempt.pass.is_exact.then_some(()).ok_or(AttemptError::Interrupted)?;
+                // A count of subscribers cannot be guessed, and must not follow a wrong guess.
+                if !self.attempt.pass.is_exact {
+                    return Err(AttemptError::Interrupted);
+                }
                 self.attempt.pass.stop_guessing();
                 self.attempt.begin_round().await?;
                 if !count_subscribers(script.subscribers_to_look_up()).await {
@@ -202,7 +205,7 @@ impl Call<'_> {
     }
 
     pub(super) async fn run_as(&mut self, plan: CallPlan) -> Outcome {
-        let Self { coordinator, command, args, database, .. } = *self;
+        let Self { command, args, .. } = *self;
         // An old leader would call a script's new command malformed.
         if command.needs_upgrade(&args, with_shard(|it| it.env.context.members.lacking(SUPPORTED)))
         {
@@ -217,27 +220,35 @@ impl Call<'_> {
             CallPlan::Task(TaskPlan::Sweep(sweep)) => self.sweep_once(sweep, 0).await,
             CallPlan::Task(TaskPlan::Split(merge)) => self.run_split(command, merge).await,
             CallPlan::Task(TaskPlan::Gather) => self.gather().await,
-            CallPlan::Task(TaskPlan::KeyByKey) => {
-                let task = pop_task(command, coordinator.locator.clone(), database, &args);
-                self.run_task(task, RunMode::Keep).await.map(into_reply)
-            }
+            CallPlan::Task(TaskPlan::KeyByKey) => self.pop_key_by_key().await,
             CallPlan::Task(TaskPlan::Refuse) => Ok(error_reply(CROSS_SLOT_ERROR)),
             CallPlan::Paged(plan) => self.combine_in_pages(plan, Lookup::Counted).await,
             CallPlan::PagedAfterGathering(plan) => {
                 self.combine_in_pages(plan, Lookup::Uncounted).await
             }
             CallPlan::AllOrNothing => self.write_all_or_nothing().await,
-            CallPlan::Rename { replaces } => self.rename(replaces).await,
-            CallPlan::Copy => self.copy().await,
-            CallPlan::MoveElement => self.move_element().await,
-            CallPlan::MoveMember => self.move_member().await,
-            CallPlan::SetIfNoneExist => self.set_if_none_exist().await,
-            CallPlan::SetMany => self.set_many().await,
-            CallPlan::ReadCopies => self.read_copies().await,
-            CallPlan::ReadStreams => self.read_streams().await,
-            CallPlan::Bitop => self.bitop().await,
-            CallPlan::MergeHyperLogLogs => self.merge_hyperloglogs().await,
+            CallPlan::CrossSlot(plan) => match plan {
+                CrossSlotPlan::Rename { replaces } => self.rename(replaces).await,
+                CrossSlotPlan::Copy => self.copy().await,
+                CrossSlotPlan::MoveElement => self.move_element().await,
+                CrossSlotPlan::MoveMember => self.move_member().await,
+                CrossSlotPlan::SetIfNoneExist => self.set_if_none_exist().await,
+                CrossSlotPlan::SetMany => self.set_many().await,
+                CrossSlotPlan::ReadCopies => self.read_copies().await,
+                CrossSlotPlan::FirstNonEmpty => self.pop_key_by_key().await,
+                CrossSlotPlan::ReadStreams => self.read_streams().await,
+                CrossSlotPlan::Bitop => self.bitop().await,
+                CrossSlotPlan::MergeHyperLogLogs => self.merge_hyperloglogs().await,
+                CrossSlotPlan::Sort => self.gather().await,
+            },
         }
+    }
+
+    /// Runs LMPOP or ZMPOP on one key after another, until a key has elements.
+    async fn pop_key_by_key(&mut self) -> Outcome {
+        let Self { coordinator, command, args, database, .. } = *self;
+        let task = pop_task(command, coordinator.locator.clone(), database, &args);
+        self.run_task(task, RunMode::Keep).await.map(into_reply)
     }
 
     /// Gathers a command's sources in one slot, or else reads them in pages.

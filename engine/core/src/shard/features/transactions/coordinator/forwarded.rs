@@ -13,12 +13,12 @@ use piccolo_schema::time::Moment;
 
 use super::batch::exec_reply;
 use super::queues::{Submission, with_queues};
+use super::retries::EarlierAttempts;
 use super::{Coordinator, Program};
 use crate::shard::clients::connection::Connections;
 use crate::shard::context::Context;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::transactions::leader::submissions::Arrival;
-use crate::shard::features::transactions::plan::EarlierAttempts;
 use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::mesh::work::PeerWrite;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult};

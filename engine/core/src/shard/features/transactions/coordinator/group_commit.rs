@@ -10,6 +10,7 @@ use super::Coordinator;
 use super::attempt::{Attempt, AttemptError};
 use super::batch::{Batch, FIRST_PHASE_TIME_MAX, Outcome};
 use super::queues::{Queues, Submission, with_queues};
+use super::retries::EarlierAttempts;
 use crate::shard::clients::connection::Connections;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::transactions::member::{BATCH_BYTES_MAX, BATCH_MEMBERS_MAX};
@@ -19,6 +20,12 @@ use crate::shard::runtime::task_runner::{with_clients, with_shard};
 use crate::shard::runtime::{call, task, wait};
 use crate::shard::slots::Slots;
 use crate::simulation::Path;
+
+/// A batch that competes with another queue gives way once in so many times: see [`hot_slots`].
+/// Every second member adds one, so that the smaller queue usually joins the larger. The upper
+/// limit lets two large queues merge too.
+const GIVE_WAY_ODDS_MIN: u64 = 2;
+const GIVE_WAY_ODDS_MAX: u64 = 8;
 
 /// Starts the task that runs the batches of a slot until its queue is empty.
 #[cold]
@@ -58,7 +65,7 @@ impl Runner {
         let can_run = matches!(locked, Ok(_) | Err(AttemptError::Lost));
         let mut batch = Batch {
             members: submissions.iter().map(|it| &it.member).collect(),
-            contended_slots: [slot].into(),
+            earlier: EarlierAttempts { contended_slots: [slot].into(), ..Default::default() },
             deadline: submissions.iter().map(|it| it.deadline).min(),
             origins: submissions.iter().filter_map(|it| it.origin).collect(),
             locked: locked.ok(),
@@ -108,7 +115,7 @@ impl Runner {
         let scripts = batch.members.iter().filter(|it| it.script().is_some());
         coordinator.gauges.script_batches.count(Path::ScriptBatch, scripts.count());
         let has_company = submissions.len() > 1 || queues.count(self.slot) > 0 || !self.leads_slot;
-        let odds = (2 + replies.len() as u64 / 2).min(8);
+        let odds = (GIVE_WAY_ODDS_MIN + replies.len() as u64 / 2).min(GIVE_WAY_ODDS_MAX);
         let gives_way = coordinator.hasher.hash(&coordinator.ids.next().0).is_multiple_of(odds);
         let (others, keeps_own) = hot_slots(batch, self.slot, has_company, gives_way);
         for ((submission, reply), used) in submissions.iter().zip(replies).zip(&batch.used_slots) {
@@ -248,7 +255,7 @@ fn hot_slots(
     gives_way: bool,
 ) -> (Vec<Slot>, bool) {
     let is_used_by_all = |slot: &Slot| batch.used_slots.iter().all(|it| it.contains(slot));
-    let others = batch.contended_slots.iter().copied().filter(|slot| *slot != own);
+    let others = batch.earlier.contended_slots.iter().copied().filter(|slot| *slot != own);
     let slots: Vec<_> = others.filter(is_used_by_all).collect();
     let keeps_own = if slots.is_empty() { has_company } else { !gives_way };
     (slots, keeps_own)

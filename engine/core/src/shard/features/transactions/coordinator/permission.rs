@@ -8,9 +8,9 @@ use std::time::Duration;
 use piccolo_command::Place;
 
 use super::attempt::AttemptError;
+use super::retries::EarlierAttempts;
 use super::{Coordinator, Program};
 use crate::shard::features::transactions::dispatch::coordinator_as;
-use crate::shard::features::transactions::plan::EarlierAttempts;
 use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::features::users::authority::{Authority, Check, Standing};
 use crate::shard::features::users::checks::UNCONFIRMED_USERS_ERROR;

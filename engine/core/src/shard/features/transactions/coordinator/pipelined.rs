@@ -11,6 +11,7 @@ use piccolo_schema::ids::Slot;
 
 use super::batch::{Batch, Outcome};
 use super::permission::{check_again, is_write_for_pause};
+use super::retries::EarlierAttempts;
 use super::{Coordinator, Program, all_support};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::session::Pause;
@@ -18,7 +19,7 @@ use crate::shard::context::settings::PipelineOrder;
 use crate::shard::features::transactions::dispatch::coordinator;
 use crate::shard::features::transactions::member::{BATCH_MEMBERS_MAX, Member};
 use crate::shard::features::transactions::pipeline::PipelinedMember;
-use crate::shard::features::transactions::plan::{EarlierAttempts, PipelinePlan, plan_pipeline};
+use crate::shard::features::transactions::plan::{PipelinePlan, plan_pipeline};
 use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::SlotRequest;

@@ -28,6 +28,12 @@ impl TimeChoice {
     pub(super) const NOW: Self = Self::Shared { skew_millis: 0, lead_millis: 0 };
 }
 
+impl Default for TimeChoice {
+    fn default() -> Self {
+        Self::NOW
+    }
+}
+
 /// An attempt's time, and what its slots have reported.
 #[derive(Debug)]
 pub(super) struct AttemptTime {

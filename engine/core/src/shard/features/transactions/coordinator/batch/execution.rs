@@ -19,7 +19,6 @@ use crate::simulation::Path;
 /// The progress of one attempt of a batch.
 #[derive(Default)]
 pub(super) struct Execution {
-    pub(super) guesses: bool,
     /// The member whose own error has ended the attempt.
     pub(super) failed_member: Option<usize>,
     /// The version of the function libraries that members use.
@@ -36,14 +35,13 @@ impl Execution {
     ) -> Result<Executed, AttemptError> {
         batch.used_slots.clear();
         let simple = batch.members.iter().take_while(|it| it.is_simple(&coordinator.locator));
-        let executed = if !self.guesses
-            && let count @ 1.. = simple.count()
-        {
+        let guesses = batch.earlier.may_guess();
+        let executed = if !guesses && let count @ 1.. = simple.count() {
             batch.members.truncate(count);
             batch.used_slots.extend(batch.members.iter().map(|it| it.slots().collect()));
             run_in_one_round(coordinator, attempt, &batch.members).await?
         } else {
-            self.run_in_passes(coordinator, attempt, batch).await?
+            self.run_in_passes(coordinator, attempt, batch, guesses).await?
         };
         batch.written_slots = attempt.written_slots().collect();
         batch.members.truncate(batch.used_slots.len());
@@ -55,6 +53,7 @@ impl Execution {
         coordinator: &Coordinator,
         attempt: &mut Attempt,
         batch: &mut Batch<'_>,
+        guesses: bool,
     ) -> Result<Executed, AttemptError> {
         let prepared: Vec<_> =
             batch.members.iter().map_while(|it| self.prepare(coordinator, it)).collect();
@@ -64,7 +63,7 @@ impl Execution {
             self.failed_member = Some(0);
             return Err(AttemptError::MustRunAlone);
         }
-        let mut passes = Passes::new(attempt, &members, self.guesses);
+        let mut passes = Passes::new(attempt, &members, guesses);
         let (bytes_max, mut executed) = (reply_bytes_max(coordinator), Executed::default());
         for (at, (_, program)) in members.iter().enumerate() {
             // A slot checks a watched key against its committed state.
@@ -101,7 +100,7 @@ impl Execution {
             return Some((None, program));
         }
         if program.calls_function() {
-            self.libraries.get_or_insert(of_batch.leased_libraries().ok()?);
+            self.libraries.get_or_insert(of_batch.leased_library_version()?);
         }
         Some((Some(Coordinator::for_member(member, of_batch.resp3)?.into()), program))
     }
