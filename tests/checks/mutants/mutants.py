@@ -737,7 +737,7 @@ PARALLEL_COMMIT = [
            "stored::put_intent(it, id, &stored::encode_intent(decision_slot, &[]));", "",
            commit_rule("a_new_leader_of_a_slot_that_was_only_read")),
     Mutant("Stage takes locks", STAGED_SLOT,
-           "self.stage((id, step_count),", "self.lock_whole_slot(id); self.stage((id, step_count),",
+           "self.stage(id, step_count,", "self.lock_whole_slot(id); self.stage(id, step_count,",
            commit_rule("a_stage_that_arrives_after")),
     Mutant("a lost Stage is repeated", SHARD + "protocol/message.rs",
            "message.writes()", "false",

@@ -11,6 +11,7 @@ mod layers;
 mod layout;
 mod node_interface;
 mod packages;
+mod parameters;
 mod portability;
 mod register;
 mod requests;

@@ -391,7 +391,7 @@ impl Clients {
         if let Some(text) = command_routing_error(slots, context, listener_kind, command, args) {
             return connections.refuse(connection_id, &text);
         }
-        match plan_command(context, (command, args), (database, slot), listener_kind) {
+        match plan_command(context, command, args, database, slot, listener_kind) {
             CommandPlan::Coordinator => transactions::begin(&mut self.io(slots, env), call),
             // Fetch the keys in pages: the slot may be large.
             CommandPlan::InSlot(slot) if matches!(command.place, Place::Sweep(Sweep::Keys)) => {

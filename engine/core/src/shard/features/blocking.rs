@@ -39,7 +39,7 @@ use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
 use call::{BlockingCall, key_runs};
 use claims::Claims;
-use protocol::take_on_fast_path;
+use protocol::{local_take, take_on_fast_path};
 use receipts::Acknowledgments;
 use returns::{Popped, Returns, UnsentPops};
 
@@ -135,9 +135,11 @@ impl BlockedClients {
         if self.pops_in_doubt >= POPS_IN_DOUBT_MAX && it.return_place().is_some() {
             return io.connections.send_error(connection_id, POPS_IN_DOUBT_ERROR);
         }
+
+        // The fast path: all keys are in one slot of this shard, and one has elements.
         let Some(session) = io.connections.session(connection_id) else { return };
         let (database, resp3) = (session.database, session.resp3);
-        let take = (command, args, &it, resp3);
+        let take = &local_take(command, args, &it, resp3);
         let answer = call.slot.and_then(|slot| take_on_fast_path(io, slot, database, take, 0));
         match answer.as_deref().map(TakeAnswer::parse) {
             Some(TakeAnswer::Found { expiry, reply }) => {
@@ -150,6 +152,8 @@ impl BlockedClients {
             }
             _ => {}
         }
+
+        // Otherwise the client blocks, and a task takes from the leaders or waits there.
         let runs = key_runs(&io.env.context.locator, &args, it.keys.clone(), database);
         if runs.len() > RUNS_MAX {
             return io.connections.send_error(connection_id, TOO_MANY_SLOTS_ERROR);
@@ -160,7 +164,7 @@ impl BlockedClients {
             // Counted when it ends, but without its duration, which is no latency.
             (session.running_command, session.blocked, *is_blocked) = (None, Some(index), true);
         }
-        let mut call = BlockingCall::new(index, call, it, runs, (database, resp3), io.now());
+        let mut call = BlockingCall::new(index, call, it, runs, database, resp3, io.now());
         answer.as_ref().inspect(|ids| call.record_last_ids(0, ids));
         self.waiters.insert(Waiter {
             has_several_runs: call.runs.len() > 1,

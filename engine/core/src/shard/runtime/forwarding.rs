@@ -429,6 +429,9 @@ impl ShardIo<'_> {
             let error = ClusterError::NotServed(request.head.slot);
             return forwarder.fail(connections, &mut env.context, id, error);
         }
+
+        // The request waits while its leader is unreachable, or while it could overtake an earlier
+        // request to its slot.
         let (slot, seq, bytes) = (request.head.slot, request.seq, request.body.len());
         let to = slots.destination(&env.context, slot, bytes);
         let fence = forwarder.requests.redirect_rounds.current_round_of(slot);
@@ -444,6 +447,8 @@ impl ShardIo<'_> {
         if is_unreachable || overtakes || awaits_lease {
             return forwarder.requests.park(id, env.context.now.moment + PARKED_RETRY_DELAY);
         }
+
+        // The later requests must not overtake this one on another path.
         if let Some(paths) = paths {
             paths.record(slot, seq, (to, fence));
             let ReplyTo { connection_id, reply_seq, .. } = request.reply_to;

@@ -5,7 +5,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::forwarding::Forwarder;
-use super::forwarding::direct::Target;
+use super::forwarding::direct::{NewRequest, Target};
 use super::inbox::{Inbox, Recipient};
 use super::task_runner::queue::TaskQueue;
 use crate::shard::clients::connection::Connections;
@@ -48,8 +48,8 @@ impl ShardIo<'_> {
     }
 
     pub(super) fn send_for(&mut self, to: Recipient, tag: u64, target: Target, body: &[u8]) -> u64 {
-        let parts = (&mut *self.slots, &mut *self.env, &mut self.connections.task_queue);
-        self.forwarder.direct.send(parts, (to, tag), target, body)
+        let request = NewRequest { recipient: to, tag, target, body };
+        self.forwarder.direct.send(self.slots, self.env, &mut self.connections.task_queue, request)
     }
 
     /// Cancels a standing request: one that waits at another shard for a key to change.

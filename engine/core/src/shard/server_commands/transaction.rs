@@ -85,16 +85,17 @@ impl ServerCommandCall<'_> {
             self.attribute_to_caller(&mut queue);
         }
         let known = self.replies_to_slotless_commands(&queue);
-        let (shard, needs_task) =
-            ((&mut *self.slots, &*self.env), selected.is_some() || has_pushes);
-        let task = match plan_exec(shard, (&queue, &watched), &known, listener_kind, needs_task) {
+        let needs_task = selected.is_some() || has_pushes;
+        let plan =
+            plan_exec(self.slots, self.env, &queue, &watched, &known, listener_kind, needs_task);
+        let task = match plan {
             ExecPlan::Libraries => match self.library_transaction(queue, &watched, known) {
                 Ok(transaction) => transaction.into_task(selected),
                 Err(text) => return self.refuse_exec(&execabort_error(text)),
             },
             ExecPlan::AtOnce => {
                 let shard = &mut self.clients.io(self.slots, self.env);
-                let reply = transactions::exec_at_once(shard, (&queue, &watched), &known, resp3);
+                let reply = transactions::exec_at_once(shard, &queue, &watched, &known, resp3);
                 self.send_reply(|out| out.raw(&reply));
                 return true;
             }

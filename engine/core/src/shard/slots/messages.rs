@@ -75,7 +75,7 @@ impl Slots {
             matches!(step, CommitStep::Stage { decision_slot, .. } if decision_slot == leader.slot);
         if !(may_commit && backups.hold_commit(leader.replicas, work, requester)) {
             leader.replicas.checkpoint_if_unlogged(leader.slot_index);
-            leader.execute_commit_step(&work.head, (AttemptId(id), step), requester);
+            leader.execute_commit_step(&work.head, AttemptId(id), step, requester);
         }
     }
 
@@ -182,7 +182,10 @@ impl Slots {
             Question::Wait { waited_micros } => {
                 add_wait_in_slots(self, env, from, query, waited_micros);
             }
-            Question::Hold | Question::LockRounds => add_round_request(self, env, from, query),
+            Question::Hold | Question::LockRounds => {
+                let (source, requester) = from;
+                add_round_request(self, env, source, requester, query);
+            }
             _ => {
                 if !query.command.is_empty() {
                     env.context.slowlog.served(&query.command);

@@ -14,7 +14,7 @@ use piccolo_store::Tables;
 use super::Slots;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::blocking::leader::{defer_take, run_take_request};
+use crate::shard::features::blocking::leader::{TakeRequest, defer_take, run_take_request};
 use crate::shard::features::keyspace::leader::answer_shard_query;
 use crate::shard::features::messaging::leader::RequestKey;
 use crate::shard::features::pubsub::leader::{
@@ -350,8 +350,8 @@ impl Slots {
         }
         let oom_error = self.oom_error_for_slot(env, slot_index, database, body.len());
         if kind == Kind::Take {
-            let (place, request) = ((slot_index, database), (source, body));
-            return (run_take_request(self, env, place, request, oom_error, reply), None);
+            let request = TakeRequest { slot_index, database, source, body, oom_error };
+            return (run_take_request(self, env, request, reply), None);
         }
         if kind == Kind::Internal && database == Database::SYSTEM {
             charge_pattern_matching(self, &env.context, slot_index, body.len());

@@ -71,7 +71,7 @@ impl Backups {
         requester: Requester,
     ) {
         let fault = leader.replicas.disk_fault(leader.env, leader.slot);
-        let answer = if request.operation == Operation::RecordTime {
+        let (answer, durability) = if request.operation == Operation::RecordTime {
             last_backup::record(leader, request);
             (DONE, if fault.is_none() { Durability::Synced } else { Durability::None })
         } else if !request.operation.restores() {
@@ -89,7 +89,7 @@ impl Backups {
             restore(leader, request, &mut self.eviction_baseline)
         };
         leader.local_slot().free_idle_transition();
-        leader.answer_when_durable(head, requester, answer, None);
+        leader.answer_when_durable(head, requester, answer, durability, None);
     }
 
     fn answer_capture_request(

@@ -122,7 +122,8 @@ impl BlockingCall {
         call: &Invocation<'_>,
         blocking: Blocking,
         runs: SmallVec<[KeyRun; 1]>,
-        (database, resp3): (Database, bool),
+        database: Database,
+        resp3: bool,
         started_at: Moment,
     ) -> Self {
         Self {

@@ -43,14 +43,23 @@ pub(crate) fn defer_take(
     waiter.is_some_and(|index| standing.waiters.defer_take(index, work, requester))
 }
 
+/// An encoded take that has reached the leader of its slot.
+#[derive(Clone, Copy)]
+pub(crate) struct TakeRequest<'a> {
+    pub(crate) slot_index: usize,
+    pub(crate) database: Database,
+    pub(crate) source: RequestingShard,
+    pub(crate) body: &'a [u8],
+    /// The error for a command that needs memory, if the node is full.
+    pub(crate) oom_error: Option<&'static str>,
+}
+
 /// Executes an encoded take. Returns the version that its answer must wait for, if any.
 #[inline(never)]
 pub(crate) fn run_take_request(
     replicas: &mut Replicas,
     env: &mut ShardEnv,
-    (slot_index, database): (usize, Database),
-    (source, body): (RequestingShard, &[u8]),
-    oom_error: Option<&'static str>,
+    TakeRequest { slot_index, database, source, body, oom_error }: TakeRequest<'_>,
     reply: &mut Reply<'_>,
 ) -> Option<Version> {
     let executed = Internal::decode(body).and_then(|request| {
@@ -66,8 +75,11 @@ pub(crate) fn run_take_request(
         if mode == TakeMode::Peek {
             let keys = blocking.keys.clone().map(|index| args.get(index));
             let moves = blocking.return_place().is_none();
-            return Some(peek(replicas, env, (slot_index, database), keys, moves));
+            return Some(peek(replicas, env, slot_index, database, keys, moves));
         }
+
+        // A take may be repeated after a failover. Its receipt then gives the same answer, so
+        // nothing is popped twice.
         let wait = (wait != 0).then_some((source.node, source.shard, wait));
         let is_repeat = mode != TakeMode::First;
         let is_held = |wait| rounds::is_held_by(replicas, replicas.slot_at(slot_index), wait);
@@ -96,7 +108,8 @@ pub(crate) fn run_take_request(
 fn peek<'a>(
     replicas: &mut Replicas,
     env: &mut ShardEnv,
-    (slot_index, database): (usize, Database),
+    slot_index: usize,
+    database: Database,
     mut keys: impl Iterator<Item = &'a [u8]>,
     moves: bool,
 ) -> (Vec<u8>, Option<Version>) {

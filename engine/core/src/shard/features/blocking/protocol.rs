@@ -238,7 +238,7 @@ fn forget_wait(call: &mut BlockingCall, wait: u64) {
 fn take_here(call: &BlockingCall, run: usize, wait: u64) -> Option<ReplyResult> {
     let answer = with_shard(|shard| {
         call.with_args_of_run(run, |args, blocking| {
-            let take = (call.command, *args, blocking, call.resp3);
+            let take = &local_take(call.command, *args, blocking, call.resp3);
             take_on_fast_path(shard, call.runs[run].slot, call.database, take, wait)
         })
     });
@@ -317,6 +317,8 @@ async fn learn_outcome(
             call::slot(call.take_request(run, &receipt, number, condition.restrict(mode), wait))
                 .await;
     }
+
+    // The outcome is known, so the leader may delete its receipt.
     with_messaging(|messaging, shard| {
         messaging.blocked.pops_in_doubt -= usize::from(mode == TakeMode::Fence);
         let answer = answer.as_deref().unwrap_or(&[]);
@@ -330,15 +332,25 @@ async fn learn_outcome(
     Some(answer)
 }
 
-/// Executes a take at once if its slot allows the fast path. Its answer then cannot be lost, so it
-/// needs no receipt.
+/// A take for the fast path. Its answer cannot be lost, so it needs no receipt.
+pub(super) fn local_take<'a>(
+    command: &'static Command,
+    args: Args<'a>,
+    blocking: &'a Blocking,
+    resp3: bool,
+) -> Take<'a> {
+    Take { command, args, blocking, resp3, receipt: None, oom_error: None, yields: false }
+}
+
+/// Executes a [`local_take`] at once if its slot allows the fast path.
 pub(super) fn take_on_fast_path(
     io: &mut ShardIo<'_>,
     slot: Slot,
     database: Database,
-    (command, args, blocking, resp3): (&'static Command, Args<'_>, &Blocking, bool),
+    take: &Take<'_>,
     wait: u64,
 ) -> Option<Vec<u8>> {
+    let command = take.command;
     let context = &io.env.context;
     if command.needs_memory() && context.is_full() {
         return None;
@@ -350,9 +362,7 @@ pub(super) fn take_on_fast_path(
     if wait.is_some_and(|wait| is_behind_another(io.slots, wait)) {
         return None;
     }
-    let take =
-        Take { command, args, blocking, resp3, receipt: None, oom_error: None, yields: false };
-    Some(run_take(io.slots, io.env, slot_index, database, &take, wait).0)
+    Some(run_take(io.slots, io.env, slot_index, database, take, wait).0)
 }
 
 /// One attempt of a BLMOVE, as a transaction across slots. It has no receipt, so it is repeated

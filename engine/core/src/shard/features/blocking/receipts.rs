@@ -83,11 +83,11 @@ impl Acknowledgments {
         let AnsweredReceipt { slot, id, number, answer_bytes, was_repeated } = receipt;
         let is_kept = !matches!(id, ReceiptId::Take(_));
         if is_kept && was_repeated {
-            self.postpone((slot, id, number), now + REPEAT_DELAY);
+            self.postpone(slot, id, number, now + REPEAT_DELAY);
         } else if answer_bytes >= LONG_ANSWER_BYTES_MIN {
-            self.postpone((slot, id, number), now + PASS_INTERVAL);
+            self.postpone(slot, id, number, now + PASS_INTERVAL);
         } else if is_kept {
-            self.postpone((slot, id, number), now + SHORT_ANSWER_DELAY);
+            self.postpone(slot, id, number, now + SHORT_ANSWER_DELAY);
         }
     }
 
@@ -116,7 +116,7 @@ impl Acknowledgments {
         }
     }
 
-    fn postpone(&mut self, (slot, id, number): (Slot, ReceiptId, u64), until: Moment) {
+    fn postpone(&mut self, slot: Slot, id: ReceiptId, number: u64, until: Moment) {
         let (latest, due_at) = self.waiting.entry((slot, id)).or_default();
         (*latest, *due_at) = (number.max(*latest), until.max(*due_at));
     }
@@ -130,7 +130,7 @@ async fn send_due() {
         let request = Internal::Forget { receipt, number }.to(slot, Database::SYSTEM);
         if call::slot(request).await.is_err() {
             let until = task::now().moment + SHORT_ANSWER_DELAY;
-            with_messaging(|it, _| it.blocked.acknowledgments.postpone((slot, id, number), until));
+            with_messaging(|it, _| it.blocked.acknowledgments.postpone(slot, id, number, until));
         }
     }
     with_messaging(|messaging, _| messaging.blocked.acknowledgments.task_count -= 1);

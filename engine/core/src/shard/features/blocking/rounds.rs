@@ -48,7 +48,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Clients share rounds if they have the same lowest slot. That is likely if they share most keys,
 /// in any order, and needs no agreement between shards.
-type GroupId = (Database, Awaited, Slot);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct GroupId {
+    database: Database,
+    awaited: Awaited,
+    lowest_slot: Slot,
+}
 
 /// The groups of one shard that have a task.
 pub(super) type Groups = BTreeMap<GroupId, Group>;
@@ -117,7 +122,8 @@ fn group_of(call: &BlockingCall) -> Option<GroupId> {
         context.members.supports(RELEASE_0_5)
             && (context.shards > 1 || !context.members.peers.is_empty())
     });
-    let id = (call.database, call.blocking.awaited, call.runs.iter().map(|it| it.slot).min()?);
+    let lowest_slot = call.runs.iter().map(|run| run.slot).min()?;
+    let id = GroupId { database: call.database, awaited: call.blocking.awaited, lowest_slot };
     (has_other_leaders && call.runs.len() >= RUNS_MIN.get()).then_some(id)
 }
 
@@ -146,7 +152,8 @@ fn with_group<R>(id: GroupId, access: impl FnOnce(&mut Group) -> R) -> R {
     with_messaging(|it, _| access(it.blocked.groups.get_mut(&id).expect("its task removes it")))
 }
 
-async fn run_rounds(id @ (database, _, slot): GroupId) {
+async fn run_rounds(id: GroupId) {
+    let GroupId { database, lowest_slot: slot, .. } = id;
     while with_group(id, |it| !it.waiting.is_empty()) {
         if with_group(id, |it| it.is_contended) {
             // Otherwise each competing shard would hold some keys, and none could skip many.
@@ -165,6 +172,8 @@ async fn run_rounds(id @ (database, _, slot): GroupId) {
 
 async fn run_round(id: GroupId, has_lock: bool) {
     Path::RoundOfPops.count();
+
+    // A first peek finds the keys that have elements.
     let members = with_group(id, Group::admit);
     let (keys, mut demands) = distinct_keys(&members);
     let mut query = ask(Question::Peek, id, &keys).await;
@@ -179,6 +188,9 @@ async fn run_round(id: GroupId, has_lock: bool) {
     if is_contended && !has_lock && query.lost_time().is_zero() {
         return with_group(id, |it| it.put_back(members));
     }
+
+    // A second peek shows that the earlier keys were still empty after that, as each member's order
+    // of keys requires.
     if plan.has_takes() && query.lost_time().is_zero() {
         query = ask(if holds { Question::Hold } else { Question::Peek }, id, &keys).await;
         // No member may count on the take of a client that has gone.
@@ -189,13 +201,15 @@ async fn run_round(id: GroupId, has_lock: bool) {
         }
         plan = Plan::new(&demands, &first, &counts_in(&query));
     }
+
+    // The members then pop at once, each from the key that the plan has chosen.
     if query.lost_time().is_zero() {
         let hold_of = |key| query.standing_request(key);
         let skipped = plan.skipped_keys.iter().filter_map(|&(member, key)| {
-            Some(SkippedKey::new(id, member, keys[key], hold_of(key)?))
+            Some(SkippedKey::new(id.database, member, keys[key].0, keys[key].1, hold_of(key)?))
         });
         let skipped = skipped.collect();
-        let takes = apply(id, members, (&demands, &plan), hold_of);
+        let takes = apply(id, members, &demands, &plan, hold_of);
         if holds {
             takes.confirm(skipped).await;
         } else if has_lock || takes.len() < plan.choices.len() {
@@ -240,7 +254,7 @@ fn distinct_keys(members: &[Member]) -> (Vec<(Slot, &[u8])>, Vec<Demand>) {
 
 async fn ask(
     question: Question,
-    (database, awaited, _): GroupId,
+    GroupId { database, awaited, .. }: GroupId,
     keys: &[(Slot, &[u8])],
 ) -> ShardQuery {
     let name: &[u8] = if awaited == Awaited::List { b"BLPOP" } else { b"BZPOPMIN" };
@@ -256,7 +270,8 @@ async fn ask(
 fn apply(
     id: GroupId,
     members: Vec<Member>,
-    (demands, plan): (&[Demand], &Plan),
+    demands: &[Demand],
+    plan: &Plan,
     hold_of: impl Fn(usize) -> Option<u64>,
 ) -> Takes {
     let (mut takes, mut kept, has_rivals) = (Takes::new(id), Vec::new(), members.len() > 1);
@@ -264,7 +279,7 @@ fn apply(
         match plan.choices[index] {
             Choice::Take { position, skips } => match hold_of(demands[index].keys[position]) {
                 None if skips => kept.push(member),
-                hold => member.decide(Decision::Take(takes.add((index, &member), position, hold))),
+                hold => member.decide(Decision::Take(takes.add(index, &member, position, hold))),
             },
             // It could time out while a take that fails leaves elements.
             Choice::Nothing if !takes.is_empty() => kept.push(member),

@@ -30,29 +30,26 @@ pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
         return;
     }
     Path::PopByPriority.count();
-    let mut misses = vec![0; call.runs.len()];
-    // The runs with elements in the previous peek, and the one that it has chosen.
-    let (mut filled, mut candidate) = (Vec::with_capacity(call.runs.len()), None);
-    // The end of the runs to peek at, if the candidate has too many elements to be lost.
-    let mut limit = None;
-    // The claim that keeps later clients behind this one, once it has waited for earlier ones.
-    let mut place = None;
+    let mut search = Search::new(call.runs.len());
     while may_take(call) {
-        let (woken, is_limited) = (first_woken(call), limit.is_some());
-        let end = woken.or(limit.take()).unwrap_or(call.runs.len());
-        let is_open =
-            |run: &usize| misses[*run] < MISSES_PER_RUN_MAX && !call.runs[*run].is_unreachable();
+        // Peek at the runs that precede the one from which the pop would take.
+        let (woken, is_limited) = (first_woken(call), search.limit.is_some());
+        let end = woken.or(search.limit.take()).unwrap_or(call.runs.len());
+        let is_open = |run: &usize| search.is_open(*run) && !call.runs[*run].is_unreachable();
         let mut peeks = Peeks::send(call, (0..end).filter(is_open));
-        let uses_claims = place.is_none() && woken.is_none();
+        let uses_claims = search.place.is_none() && woken.is_none();
         let (found, skipped) = first_filled(call, &mut peeks, uses_claims).await;
         peeks.query.close();
         let found_run = found.map(|index| peeks.runs[index].0);
-        if let Some(lost) = candidate.take().filter(|it| found_run.is_none_or(|run| run > *it)) {
-            misses[lost] += u8::from(skipped.is_empty());
+        let is_lost = |candidate: &usize| found_run.is_none_or(|run| run > *candidate);
+        if let Some(lost) = search.candidate.take().filter(is_lost) {
+            search.misses[lost] += u8::from(skipped.is_empty());
         }
         if !may_take(call) {
             break;
         }
+
+        // If they are all empty, the woken run has its turn.
         let Some((index, run)) = found.zip(found_run) else {
             match woken {
                 _ if first_woken(call) != woken => continue,
@@ -65,28 +62,68 @@ pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
         if call.runs[run].is_woken() {
             continue;
         }
-        let is_confirmed = index == 0
-            || filled.binary_search(&run).is_ok()
-            || peeks.query.is_atomic_up_to(peeks.runs[index].1.end);
-        let has_elements = |at: &usize| *at == index || peeks.count(*at) > Some(0);
-        filled.clear();
-        filled.extend((index..peeks.runs.len()).filter(has_elements).map(|at| peeks.runs[at].0));
+
+        // Otherwise take from the first run with elements, unless another peek must confirm it.
+        let is_confirmed = search.confirm(&peeks, index);
         if !skipped.is_empty() {
             // A push may reach a skipped run before the claimed takes, so it needs another peek.
-            place = Some(claim(call, run));
+            search.place = Some(claim(call, run));
             Path::PopBehindClaim.count();
             until_closed(call, &skipped).await;
         } else if is_confirmed {
             let claim = (peeks.count(index).is_some() || !call.pops()).then(|| claim(call, run));
             take(call, run, claim).await;
-            misses[run] += 1;
+            search.misses[run] += 1;
         } else {
             let rivals = with_messaging(|messaging, _| messaging.blocked.waiters.len());
-            (candidate, limit) =
-                (Some(run), (peeks.count(index) >= Some(rivals)).then_some(run + 1));
+            search.candidate = Some(run);
+            search.limit = (peeks.count(index) >= Some(rivals)).then_some(run + 1);
         }
     }
-    close_claim(place, false);
+    close_claim(search.place, false);
+}
+
+/// What one peek of [`pop_by_priority`] passes on to the next. The numbers are indexes of runs.
+#[derive(Default)]
+struct Search {
+    /// For each run, how often other clients have got its elements first.
+    misses: Vec<u8>,
+    /// The runs that had elements, in ascending order.
+    filled: Vec<usize>,
+    /// The first of them, from which the pop takes if the earlier runs stay empty.
+    candidate: Option<usize>,
+    /// The end of the runs to peek at, if the candidate has too many elements to be lost.
+    limit: Option<usize>,
+    /// The claim that keeps later clients behind this one, once it has waited for earlier ones.
+    place: Option<ClaimId>,
+}
+
+impl Search {
+    fn new(run_count: usize) -> Self {
+        Self {
+            misses: vec![0; run_count],
+            filled: Vec::with_capacity(run_count),
+            ..Self::default()
+        }
+    }
+
+    fn is_open(&self, run: usize) -> bool {
+        self.misses[run] < MISSES_PER_RUN_MAX
+    }
+
+    /// Takes peeks of which the first with elements has this `index`. Returns whether the earlier
+    /// runs were empty while that run had elements, or afterward.
+    fn confirm(&mut self, peeks: &Peeks, index: usize) -> bool {
+        let (run, positions) = &peeks.runs[index];
+        let is_confirmed = index == 0
+            || self.filled.binary_search(run).is_ok()
+            || peeks.query.is_atomic_up_to(positions.end);
+        let has_elements = |at: &usize| *at == index || peeks.count(*at) > Some(0);
+        let filled = (index..peeks.runs.len()).filter(has_elements).map(|at| peeks.runs[at].0);
+        self.filled.clear();
+        self.filled.extend(filled);
+        is_confirmed
+    }
 }
 
 /// The index of the first run that is woken or has unclaimed elements, and the claims on earlier
@@ -114,7 +151,7 @@ async fn first_filled(
             _ if call.runs[run].is_woken() => Some(true),
             Some(0) => Some(false),
             Some(_) if !uses_claims => Some(true),
-            Some(count) => Some(!skip_if_claimed(call, (run, count), first_claim, &mut skipped)),
+            Some(count) => Some(!skip_if_claimed(call, run, count, first_claim, &mut skipped)),
             None if call.runs[run].is_unreachable() => Some(false),
             None if peeks.is_pending(index) => None,
             None => peeks.slot_answer(call, index).map(|answer| {
@@ -131,7 +168,7 @@ async fn first_filled(
                 let is_exact = !call.pops()
                     && with_shard(|shard| shard.env.context.members.supports(RELEASE_0_5));
                 count > 0
-                    && !(is_exact && skip_if_claimed(call, (run, count), first_claim, &mut skipped))
+                    && !(is_exact && skip_if_claimed(call, run, count, first_claim, &mut skipped))
             }),
         };
         match is_filled {
@@ -151,7 +188,8 @@ async fn first_filled(
 /// to `skipped`.
 fn skip_if_claimed(
     call: &BlockingCall,
-    (run, count): (usize, usize),
+    run: usize,
+    count: usize,
     first: u64,
     skipped: &mut Vec<ClaimId>,
 ) -> bool {

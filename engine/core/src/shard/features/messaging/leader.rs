@@ -406,18 +406,14 @@ pub(crate) fn standing_requests<'a>(
 pub(crate) fn wake_waiters(replicas: &mut Replicas, env: &ShardEnv) {
     let Some(standing) = &mut replicas.observers.standing else { return };
     let tables_of = |slot| &*replicas.local_slots[replicas.partition.slot_index(slot)].table;
-    standing.waiters.wake(
-        (env.context.now.moment, env.context.now.wall),
-        tables_of,
-        |woken, key| {
-            let StandingRequest { requester, subject } = &standing.requests[&woken];
-            let answer = match subject {
-                Subject::ElementsInSlots(_) => ShardMessage::KeyReady(key.to_vec()).encode().into(),
-                _ => READY.into(),
-            };
-            standing.answers.push((*requester, Some(answer)));
-        },
-    );
+    standing.waiters.wake(env.context.now.moment, env.context.now.wall, tables_of, |woken, key| {
+        let StandingRequest { requester, subject } = &standing.requests[&woken];
+        let answer = match subject {
+            Subject::ElementsInSlots(_) => ShardMessage::KeyReady(key.to_vec()).encode().into(),
+            _ => READY.into(),
+        };
+        standing.answers.push((*requester, Some(answer)));
+    });
     holds::update_slots(replicas);
 }
 

@@ -87,7 +87,7 @@ impl Clients {
         }
         session.has_looked_up_script = false;
         slots.scripts.local_caller = Some(session.script_caller());
-        if may_span_slots(context, slots, session.listener_kind, (database, text, &call.args)) {
+        if may_span_slots(context, slots, session.listener_kind, database, text, &call.args) {
             slots.scripts.allow_restart();
         }
         let terms = ScriptLimits {
@@ -192,7 +192,7 @@ impl ScriptDispatch<'_> {
         let keys = declared_keys(call.args.get(2), call.args.len())?;
         let (mut slot, mut answer) = (env.context.locator.database_slot(database), Vec::new());
         let may_span_slots =
-            may_span_slots(&env.context, slots, listener_kind, (database, text, &call.args));
+            may_span_slots(&env.context, slots, listener_kind, database, text, &call.args);
         if !keys.is_empty() {
             slot = call.slot_of(&env.context.locator, keys, database);
             if slot.is_none() && !may_span_slots {
@@ -388,9 +388,11 @@ fn may_span_slots(
     context: &Context,
     slots: &mut Slots,
     listener_kind: ListenerKind,
-    script: (Database, &[u8], &Args<'_>),
+    database: Database,
+    text: &[u8],
+    args: &Args<'_>,
 ) -> bool {
-    transactions::may_reach_other_slots(context, &mut slots.scripts, script)
+    transactions::may_reach_other_slots(context, &mut slots.scripts, database, text, args)
         && transactions::are_available(context, listener_kind)
 }
 

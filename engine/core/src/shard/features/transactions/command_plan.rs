@@ -71,8 +71,10 @@ pub(super) enum PagedPlan {
 #[inline]
 pub(crate) fn plan_command(
     context: &Context,
-    (command, args): (&Command, &Args<'_>),
-    (database, slot): (Database, Option<Slot>),
+    command: &Command,
+    args: &Args<'_>,
+    database: Database,
+    slot: Option<Slot>,
     listener_kind: ListenerKind,
 ) -> CommandPlan {
     match slot {
@@ -83,7 +85,7 @@ pub(crate) fn plan_command(
             CommandPlan::Coordinator
         }
         Some(slot) => CommandPlan::InSlot(slot),
-        None if needs_coordinator(context, (command, args), listener_kind) => {
+        None if needs_coordinator(context, command, args, listener_kind) => {
             CommandPlan::Coordinator
         }
         None => CommandPlan::Task(TaskPlan::of(command)),
@@ -93,7 +95,8 @@ pub(crate) fn plan_command(
 /// A command `is_alone` outside MULTI and scripts.
 pub(super) fn plan_call(
     context: &Context,
-    (command, args): (&Command, &Args<'_>),
+    command: &Command,
+    args: &Args<'_>,
     database: Database,
     is_alone: bool,
 ) -> CallPlan {
@@ -117,7 +120,7 @@ pub(super) fn plan_call(
         (TaskPlan::Gather, _) if context.members.lacking(PAGING_FEATURES) == 0 => {
             // A forwarded command does not say which plan its client's shard has chosen.
             let has_gathered =
-                is_alone && !needs_coordinator(context, (command, args), ListenerKind::Client);
+                is_alone && !needs_coordinator(context, command, args, ListenerKind::Client);
             let plan = PagedPlan::of(command, args);
             if has_gathered {
                 return CallPlan::PagedAfterGathering(plan);
@@ -161,7 +164,8 @@ impl PagedPlan {
 /// Whether a client's command on several slots starts with a coordinator.
 fn needs_coordinator(
     context: &Context,
-    (command, args): (&Command, &Args<'_>),
+    command: &Command,
+    args: &Args<'_>,
     listener_kind: ListenerKind,
 ) -> bool {
     // Without a routing error, the keys share a hash slot, for which the client expects atomicity.

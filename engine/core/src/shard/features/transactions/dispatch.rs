@@ -42,7 +42,9 @@ pub(crate) fn are_available(context: &Context, listener_kind: ListenerKind) -> b
 pub(crate) fn may_reach_other_slots(
     context: &Context,
     scripts: &mut ScriptingState,
-    (database, text, args): (Database, &[u8], &Args<'_>),
+    database: Database,
+    text: &[u8],
+    args: &Args<'_>,
 ) -> bool {
     context.locator.database_slot(database).is_none()
         || database.is_cache() && scripts.names_flush_all(&context.hasher, text, args)
@@ -51,8 +53,10 @@ pub(crate) fn may_reach_other_slots(
 /// Whether all slots of a transaction allow the fast path. `known` has the replies that need no
 /// slot, in the order of the queue.
 pub(crate) fn can_exec_at_once(
-    (slots, env): (&mut Slots, &ShardEnv),
-    (queue, watched): (&[QueuedCommand], &[WatchedKey]),
+    slots: &mut Slots,
+    env: &ShardEnv,
+    queue: &[QueuedCommand],
+    watched: &[WatchedKey],
     known: &[QueueIndexAndReply],
 ) -> bool {
     if env.context.target.placement.replicas() > 1 && !env.context.members.peers.is_empty() {
@@ -68,7 +72,8 @@ pub(crate) fn can_exec_at_once(
 /// Executes a transaction that [can run at once](can_exec_at_once), and returns the reply to EXEC.
 pub(crate) fn exec_at_once(
     ShardIo { connections, slots, env, .. }: &mut ShardIo<'_>,
-    (queue, watched): (&[QueuedCommand], &[WatchedKey]),
+    queue: &[QueuedCommand],
+    watched: &[WatchedKey],
     known: &[QueueIndexAndReply],
     resp3: bool,
 ) -> Vec<u8> {

@@ -85,6 +85,9 @@ impl Exec {
         for (position, reply) in local {
             replies[position] = reply;
         }
+
+        // Commands on single slots are collected until a command needs several. That one must
+        // follow them, and precede the later ones.
         for (position, queued) in queue.iter().enumerate() {
             if !replies[position].is_empty() || info.contains_key(&position) {
                 continue;
@@ -105,6 +108,8 @@ impl Exec {
         if !per_slot.is_empty() {
             steps.push_back(TransactionStep::PerSlot(per_slot));
         }
+
+        // Messages may announce any of the writes, so they are published last.
         if let Some(&first) = publishes.first() {
             let any_slot = || queue[first].with_args(|args| slot_of(args.get(1)));
             add_publishes(

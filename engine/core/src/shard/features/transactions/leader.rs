@@ -62,6 +62,7 @@ use crate::simulation::Path;
 use delayed_answers::DelayedAnswers;
 use execution::HotKeyWarning;
 use locks::{Decision, EmptyIntent, LockHolder, Locks, Release, locks_mut, unlock};
+use parallel_commit::Vote;
 use votes::{Durability, PendingVotes};
 
 /// Locks without an intent are released after this time without a step: their coordinator may be
@@ -125,7 +126,7 @@ impl Participant<'_> {
                 return self.env.reply(requester, &error_reply(fault.text()));
             }
             (Step::RenewUntilPublished(id), _) => {
-                return self.keep_locks(head, (id, Loss::all_channels()), requester);
+                return self.keep_locks(head, id, Loss::all_channels(), requester);
             }
             (Step::AwaitVote(id), _) => return self.await_vote(head, requester, id),
             (Step::Prepare { .. } | Step::Commit { .. }, _)
@@ -162,7 +163,7 @@ impl Participant<'_> {
         &mut self,
         head: &SlotRequestHeader,
         requester: Requester,
-        (answer, durability): (StepAnswer, Durability),
+        vote: Vote,
         voting: Option<AttemptId>,
     ) {
         hidden_keys::remove_unused(self.replicas, self.env, self.slot_index);
@@ -171,12 +172,13 @@ impl Participant<'_> {
             // Spares the next tick a cache miss.
             self.replicas.locked_slots.remove(self.slot);
         }
-        self.answer_when_durable(head, requester, (answer.encode(), durability), voting);
+        let (answer, durability) = vote;
+        self.answer_when_durable(head, requester, answer.encode(), durability, voting);
     }
 
     /// Executes a step without commands. Returns its answer, and what the answer waits for.
-    fn execute_protocol_step(&mut self, step: Step<'_>) -> (StepAnswer, Durability) {
-        const LOST_ANSWER: (StepAnswer, Durability) = (Lost, Durability::None);
+    fn execute_protocol_step(&mut self, step: Step<'_>) -> Vote {
+        const LOST_ANSWER: Vote = (Lost, Durability::None);
         let now = self.env.context.now.moment;
         match step {
             // Each of its queued steps would block the slot until the next tick.
@@ -186,8 +188,10 @@ impl Participant<'_> {
                 holder.active_at = now;
                 (Done, Durability::None)
             }),
+            // "The four fsync rules": the decision must not outlast an intent, or a value that was
+            // read, in a power cut.
             Step::Prepare { id, step_count, decision_slot } => {
-                let is_prepared = self.prepare((id, step_count), decision_slot);
+                let is_prepared = self.prepare(id, step_count, decision_slot);
                 if is_prepared { (Done, Durability::Synced) } else { LOST_ANSWER }
             }
             Step::Validate { id, step_count, syncs } => match self.end_attempt(id) {
@@ -205,6 +209,7 @@ impl Participant<'_> {
                 }
                 _ => LOST_ANSWER,
             },
+            // "The four fsync rules": the intent must not reappear once the decision is deleted.
             Step::Apply(id) if self.locks().empty_intent(id).is_some() => {
                 (self.apply_intent(id), self.durability_after_unlock(id))
             }
@@ -217,6 +222,7 @@ impl Participant<'_> {
                 self.abort(id);
                 (Done, Durability::None)
             }
+            // "The four fsync rules": no power cut or earlier leader may contradict either outcome.
             Step::Status(id) => {
                 let locks = self.locks();
                 if locks.has_decision(id) {
@@ -256,7 +262,8 @@ impl Participant<'_> {
     fn keep_locks(
         &mut self,
         head: &SlotRequestHeader,
-        (id, channels): (AttemptId, Vec<ChannelName>),
+        id: AttemptId,
+        channels: Vec<ChannelName>,
         requester: Requester,
     ) {
         let now = self.env.context.now.moment;
@@ -322,7 +329,7 @@ impl Participant<'_> {
 
     /// Stores an attempt's writes as an intent. Returns false if the slot has lost any of its
     /// steps.
-    fn prepare(&mut self, (id, step_count): (AttemptId, u32), decision_slot: Slot) -> bool {
+    fn prepare(&mut self, id: AttemptId, step_count: u32, decision_slot: Slot) -> bool {
         let now = self.env.context.now.moment;
         let Some(holder) = self.locks().holder(id) else {
             return self.locks().empty_intent(id).is_some();
@@ -452,6 +459,9 @@ impl Participants {
                 continue;
             };
             locked_count += u64::from(!locks.holders.is_empty());
+
+            // A slot that has an intent has promised to commit if told so. It can only ask for the
+            // outcome. Without an intent, it may release the locks by itself.
             let mut abandoned = Vec::new();
             for holder in &mut locks.holders {
                 let LockHolder { id, active_at, decision_slot, writes, release, .. } = holder;
@@ -479,6 +489,8 @@ impl Participants {
                     _ => {}
                 }
             }
+
+            // Empty intents and decisions hold no locks, but stay stored until they are resolved.
             for &mut EmptyIntent { id, decision_slot, ref mut active_at, .. } in
                 &mut locks.empty_intents
             {
@@ -495,6 +507,7 @@ impl Participants {
                 }
             }
             replicas.locked_slots.insert(slot);
+            // A later transaction could now publish before the messages of these locks.
             for id in abandoned {
                 Path::AbandonedLocks.count();
                 if let Some(LockHolder {

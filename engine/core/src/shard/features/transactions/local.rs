@@ -64,12 +64,16 @@ pub(crate) fn run_at_once(
     for queued in commands {
         env.context.sample_request(queued.database, Kind::Command, &queued.encoded_resp);
     }
+
+    // Commands on different slots commute, so each slot runs all of its own together.
     let used = commands.iter().map(|queued| queued.slot.unwrap_or_default());
     let mut order: Vec<(Slot, u32)> = used.zip(0..).collect();
     order.sort_unstable();
     let (mut replies, mut ranges) = (Vec::new(), vec![0..0; commands.len()]);
     let Slots { replicas, scripts, .. } = slots;
     let mut spans = std::mem::take(&mut replicas.scratch.argument_spans);
+
+    // A power cut keeps or loses a block of the WAL as a whole, which makes the slots atomic.
     replicas.feed.disk.iter_mut().for_each(|disk| disk.wal.keep_in_one_block(true));
     for of_slot in order.chunk_by(|one, next| one.0 == next.0) {
         let (slot, slot_start) = (of_slot[0].0, replies.len());

@@ -104,8 +104,10 @@ fn can_join_at_leader(context: &Context, commands: &[QueuedCommand]) -> bool {
 /// `known` has the replies that need no slot. Only a task can change the client's database, or tell
 /// tracking which client has written.
 pub(crate) fn plan_exec(
-    (slots, env): (&mut Slots, &ShardEnv),
-    (queue, watched): (&[QueuedCommand], &[WatchedKey]),
+    slots: &mut Slots,
+    env: &ShardEnv,
+    queue: &[QueuedCommand],
+    watched: &[WatchedKey],
     known: &[QueueIndexAndReply],
     listener_kind: ListenerKind,
     needs_task: bool,
@@ -124,7 +126,7 @@ pub(crate) fn plan_exec(
     if !is_atomic {
         Path::ExecPerSlot.count();
         ExecPlan::PerSlot
-    } else if !needs_task && can_exec_at_once((slots, env), (queue, watched), known) {
+    } else if !needs_task && can_exec_at_once(slots, env, queue, watched, known) {
         Path::ExecAtOnce.count();
         ExecPlan::AtOnce
     } else {
@@ -201,7 +203,7 @@ fn exec_needs_coordinator(
     let mut may_leave_slot = |script: &QueuedCommand| {
         script.database.is_cache()
             && script.with_args(|args| {
-                may_reach_other_slots(context, scripts, (script.database, args.get(1), args))
+                may_reach_other_slots(context, scripts, script.database, args.get(1), args)
                     && scripts.locality(&context.hasher, args.get(1), args)
                         != Locality::DeclaredKeysOnly
             })

@@ -83,14 +83,23 @@ pub(crate) struct DirectRequests {
     checked_destination_change_count: u64,
 }
 
+/// A request that is not sent yet.
+pub(in crate::shard::runtime) struct NewRequest<'a> {
+    /// Gets the answers, each together with `tag`.
+    pub(crate) recipient: Recipient,
+    pub(crate) tag: u64,
+    pub(crate) target: Target,
+    pub(crate) body: &'a [u8],
+}
+
 impl DirectRequests {
     /// Sends a request, and returns its id. If it cannot be sent, it is lost at once.
     pub(in crate::shard::runtime) fn send(
         &mut self,
-        (slots, env, tasks): (&mut Slots, &mut ShardEnv, &mut TaskQueue),
-        (recipient, tag): (Recipient, u64),
-        target: Target,
-        body: &[u8],
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        tasks: &mut TaskQueue,
+        NewRequest { recipient, tag, target, body }: NewRequest<'_>,
     ) -> u64 {
         let (node, place) = match target {
             Target::Once(to) => (to.node, Place::Once(to.shard)),
@@ -192,10 +201,14 @@ impl DirectRequests {
             if is_unanswered && now.since(last_ping_at) >= PING_TIMEOUT {
                 lost.extend(self.standing_ids_at(node));
             } else if !is_unanswered && now.since(last_ping_at) >= PING_INTERVAL {
-                let (to, body) =
-                    (Target::Once(ShardAddress { node, shard: 0 }), Direct::Ping.encode());
-                let unread = Recipient::StateMachine(Inbox::default());
-                let id = self.send((slots, env, tasks), (unread, 0), to, &body);
+                let ping = NewRequest {
+                    // Nobody reads the answer, which only has to arrive.
+                    recipient: Recipient::StateMachine(Inbox::default()),
+                    tag: 0,
+                    target: Target::Once(ShardAddress { node, shard: 0 }),
+                    body: &Direct::Ping.encode(),
+                };
+                let id = self.send(slots, env, tasks, ping);
                 self.peers.entry(node).and_modify(|it| (it.last_ping_at, it.last_ping) = (now, id));
             }
         }

@@ -55,10 +55,8 @@ pub(super) struct FollowerReads {
 }
 
 impl FollowerReads {
-    fn ids_in(
-        &self,
-        (connection, slot, _): Position,
-    ) -> impl DoubleEndedIterator<Item = (Position, u64)> {
+    fn ids_in(&self, position: Position) -> impl DoubleEndedIterator<Item = (Position, u64)> {
+        let (connection, slot, _) = position;
         let all = self.ids.range((connection, slot, 0)..=(connection, slot, u64::MAX));
         all.map(|(position, id)| (*position, *id))
     }

@@ -43,6 +43,9 @@ impl ShardIo<'_> {
         {
             pipelining.class = class;
         }
+
+        // A command that must follow earlier ones in other slots is deferred. If that is not
+        // possible, the client waits for their replies.
         let Pipelining { class, has_short_reply, .. } = pipelining;
         if !session.replies.must_defer(class, request.slot) {
             if !self.forward_now(connection_id, request, pipelining) {

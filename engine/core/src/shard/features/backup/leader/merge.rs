@@ -72,7 +72,7 @@ impl Merges {
         let marker = Marker::load(tables, &context.hasher, request.id).unwrap_or_default();
         let evictions = context.counters.evicted_keys;
         let has_evicted = self.eviction_baseline.has_evicted_during(request.id, evictions);
-        let answer = match request.step {
+        let (answer, durability) = match request.step {
             MergeStep::Abort => {
                 self.free(leader.replicas, id);
                 (DONE, Durability::None)
@@ -101,7 +101,7 @@ impl Merges {
             }
             _ => (MALFORMED_REQUEST, Durability::None),
         };
-        leader.answer_when_durable(head, requester, answer, None);
+        leader.answer_when_durable(head, requester, answer, durability, None);
     }
 
     /// Drops the staging tables of interrupted restores.

@@ -48,7 +48,7 @@ pub(crate) fn peek_keys(
     answers.counts.reserve(query.slots.len());
     with_command(query, |args, blocking| {
         for (index, &slot) in blocking.keys.clone().zip(&query.slots) {
-            let found = peek_key(replicas, context, query, (args, blocking), (slot, index));
+            let found = peek_key(replicas, context, query, args, blocking, slot, index);
             answers.counts.push(found.as_ref().map(|(count, _)| *count));
             if is_for_transaction(query.question) {
                 let group = found.and_then(|_| replicas.group(slot));
@@ -58,7 +58,7 @@ pub(crate) fn peek_keys(
             }
         }
         if blocking.reads_streams() && query.question != Question::CheckEmpty {
-            record_skipped_streams(replicas, context, query, (args, blocking), &mut answers.counts);
+            record_skipped_streams(replicas, context, query, args, blocking, &mut answers.counts);
         }
         answers
     })
@@ -70,7 +70,8 @@ fn record_skipped_streams(
     replicas: &mut Replicas,
     context: &mut Context,
     &SlotQuery { database, ref slots, .. }: &SlotQuery,
-    (args, blocking): (&Args<'_>, &Blocking),
+    args: &Args<'_>,
+    blocking: &Blocking,
     counts: &mut [Option<u32>],
 ) {
     let (Context { hasher, counters, memory, now, .. }, mut end) = (context, 0);
@@ -117,8 +118,10 @@ fn peek_key(
     replicas: &mut Replicas,
     context: &Context,
     &SlotQuery { question, database, .. }: &SlotQuery,
-    (args, blocking): (&Args<'_>, &Blocking),
-    (slot, index): (Slot, usize),
+    args: &Args<'_>,
+    blocking: &Blocking,
+    slot: Slot,
+    index: usize,
 ) -> Option<(u32, Vec<u8>)> {
     let is_readable = is_readable(replicas, context, slot);
     if !is_readable && (is_for_transaction(question) || !is_served(replicas, context, slot)) {

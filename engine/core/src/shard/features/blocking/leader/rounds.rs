@@ -103,7 +103,8 @@ pub(super) fn is_held_by(replicas: &Replicas, slot: Slot, request: RequestKey) -
 pub(crate) fn add_round_request(
     replicas: &mut Replicas,
     env: &mut ShardEnv,
-    (source, requester): (RequestingShard, Requester),
+    source: RequestingShard,
+    requester: Requester,
     query: &SlotQuery,
 ) {
     env.context.uses_messaging = true;

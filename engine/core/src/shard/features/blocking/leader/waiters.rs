@@ -364,7 +364,8 @@ impl Waiters {
     /// Calls `wake` for each waiter for which a changed key has elements that are not reserved.
     pub(crate) fn wake<'t>(
         &mut self,
-        (now, wall): (Moment, UnixMillis),
+        now: Moment,
+        wall: UnixMillis,
         tables_of: impl Fn(Slot) -> &'t Tables,
         mut wake: impl FnMut(RequestKey, &[u8]),
     ) {

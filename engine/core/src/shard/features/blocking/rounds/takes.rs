@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use piccolo_command::blocking::take::TakeAnswer;
 use piccolo_resp::value;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
@@ -115,9 +116,10 @@ pub(super) struct SkippedKey {
 
 impl SkippedKey {
     pub(super) fn new(
-        (database, ..): GroupId,
+        database: Database,
         member: usize,
-        (slot, key): (Slot, &[u8]),
+        slot: Slot,
+        key: &[u8],
         hold: u64,
     ) -> Self {
         let (mode, command) = (TakeMode::Peek, [b"BLPOP", key, b"0"].into_iter().collect());
@@ -150,7 +152,8 @@ impl Takes {
     /// Adds the take from a member's key at `position`.
     pub(super) fn add(
         &mut self,
-        (index, member): (usize, &Member),
+        index: usize,
+        member: &Member,
         position: usize,
         hold: Option<u64>,
     ) -> Arc<Assignment> {

@@ -257,6 +257,9 @@ impl Attempt {
         if !requests.is_empty() {
             count_round();
         }
+
+        // Each step gets the next number in its slot. The commit states their count, by which a
+        // leader finds that a failover has lost one.
         let time = self.time.as_ref().filter(|_| mode != RunMode::Unlocked).map(|it| it.time);
         let (slots, mut steps) =
             (requests.iter().map(|it| it.slot).collect::<Vec<_>>(), Vec::new());
@@ -282,6 +285,9 @@ impl Attempt {
         if self.renewal.is_none() {
             self.renewal = Renewal::start(self.id, self.participants.len(), format);
         }
+
+        // All answers are read even after a failure, so that the next attempt knows every slot with
+        // a conflict.
         let (mut replies, mut conflicts, mut failure) = (Vec::new(), Vec::new(), None);
         let sent_at = task::now().wall;
         for (slot, answer) in slots.into_iter().zip(call_steps(steps).await) {
@@ -299,6 +305,8 @@ impl Attempt {
                 }
             }
         }
+
+        // Each reply ends with its leader's clock and expiry times, for `confirm_time`.
         if let Some(own) = self.time.as_mut().filter(|_| time.is_some()) {
             let answered_at = task::now();
             for reply in &mut replies {

@@ -116,6 +116,7 @@ impl Call<'_> {
         let (started_at, mut reply) = (task::now().moment, None::<Vec<u8>>);
         let (mut deferred, mut call_count, mut sweep_count) = (DeferredCalls::default(), 0, 0);
         loop {
+            // The script gets the reply to its last call, and runs until its next one.
             let ScriptCall { command, args, database, resp3, ignores_memory } =
                 match resume(&mut self.attempt.pass, script, reply.as_deref(), call_count)? {
                     ScriptProgress::Called(call) => call,
@@ -150,6 +151,9 @@ impl Call<'_> {
                 let keys = command.keys(&args).map(|index| (database, args.get(index).to_vec()));
                 executed.read_keys.extend(keys);
             }
+
+            // A call that cannot fail, and whose reply the script ignores, waits to share a round
+            // with others. Any other call must follow those, since it may read their keys.
             let attempt = &mut *self.attempt;
             call_count += 1;
             let is_deferrable = call_count > CALLS_BEFORE_DEFERRING.get()
@@ -201,7 +205,7 @@ impl Call<'_> {
     /// A command `is_alone` outside MULTI and scripts.
     pub(super) fn plan(&self, is_alone: bool) -> CallPlan {
         let Self { command, ref args, database, .. } = *self;
-        with_shard(|shard| plan_call(&shard.env.context, (command, args), database, is_alone))
+        with_shard(|shard| plan_call(&shard.env.context, command, args, database, is_alone))
     }
 
     pub(super) async fn run_as(&mut self, plan: CallPlan) -> Outcome {

@@ -170,7 +170,8 @@ pub(super) async fn renew_own_request() {
 /// leads that slot. Only this shard learns of the transaction's cancellation.
 pub(super) async fn queue_here(
     &Deadlines { commit, origin, .. }: &Deadlines,
-    (slot, database): (Slot, Database),
+    slot: Slot,
+    database: Database,
     Commands { kind, format, body, condition }: Commands<'_>,
 ) -> ReplyResult {
     Path::ForwardedToBatch.count();

@@ -56,11 +56,13 @@ impl Runner {
         let members_max = std::mem::replace(&mut self.members_max, BATCH_MEMBERS_MAX);
         let submissions = with_clients(|clients, slots, env| {
             self.leads_slot = slots.destination(&env.context, slot, 0) == Destination::Here;
-            take_batch(&mut clients.submissions, (slots, env), slot, members_max)
+            take_batch(&mut clients.submissions, slots, env, slot, members_max)
         });
         let Some(first) = submissions.first() else {
             return locked.into_iter().for_each(Attempt::abort_in_background);
         };
+
+        // If the slot has only lost the lock, the batch can take it again.
         coordinator.resp3 = first.resp3;
         let can_run = matches!(locked, Ok(_) | Err(AttemptError::Lost));
         let mut batch = Batch {
@@ -73,6 +75,9 @@ impl Runner {
         };
         let outcome =
             if can_run { coordinator.execute_batch(&mut batch).await } else { batch.failed() };
+
+        // The members from the one at which this batch has ended would probably end the next one
+        // too. So that one is smaller.
         match &outcome {
             Outcome::Rejected(at @ 1.., _) => self.members_max = *at,
             Outcome::Committed(replies) => {
@@ -83,9 +88,11 @@ impl Runner {
             }
             _ => {}
         }
+
+        // The members that get no answer stay first in the queue.
         let mut is_answered = with_queues(|queues, env| match &outcome {
             Outcome::Committed(replies) => {
-                self.on_committed((queues, env), &coordinator, &batch, &submissions, replies);
+                self.on_committed(queues, env, &coordinator, &batch, &submissions, replies);
                 vec![true; replies.len()]
             }
             _ => on_failed(env, &submissions[..batch.members.len()], &outcome),
@@ -105,7 +112,8 @@ impl Runner {
     /// Answers the members, and directs the next transactions on their keys to this queue.
     fn on_committed(
         &self,
-        (queues, env): (&mut Queues, &mut ShardEnv),
+        queues: &mut Queues,
+        env: &mut ShardEnv,
         coordinator: &Coordinator,
         batch: &Batch<'_>,
         submissions: &[Submission],
@@ -195,7 +203,8 @@ fn on_failed(env: &mut ShardEnv, submissions: &[Submission], outcome: &Outcome) 
 /// others, except those of their own sequence.
 fn take_batch(
     queues: &mut Queues,
-    (slots, env): (&mut Slots, &mut ShardEnv),
+    slots: &mut Slots,
+    env: &mut ShardEnv,
     slot: Slot,
     members_max: usize,
 ) -> Vec<Submission> {

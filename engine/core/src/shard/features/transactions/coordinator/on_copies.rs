@@ -73,6 +73,9 @@ impl<'a> Plan<'a> {
         if coordinator.event_classes.publishes() {
             copies.collect_events(coordinator.event_classes);
         }
+
+        // The commands change only the copies. Those may be large, so the shard serves other
+        // clients in between.
         let (mut executed, mut written) = (Executed::default(), BTreeSet::new());
         let mut turn_bytes = 0;
         for queued in self.commands {
@@ -92,6 +95,8 @@ impl<'a> Plan<'a> {
                 return Err(Cause::Command.with(REPLIES_TOO_LONG_ERROR).into());
             }
         }
+
+        // One round writes back the changed keys, and reports the events of all commands.
         let needs_memory = self.commands.iter().any(|it| it.command.needs_memory());
         let mut writes = Vec::new();
         for (key, before) in dumps {

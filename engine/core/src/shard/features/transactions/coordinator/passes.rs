@@ -146,6 +146,9 @@ impl<'a> Passes<'a> {
         if is_new {
             self.results.push(Err(AttemptError::Interrupted));
         }
+
+        // If the last run has had only the replies that the slots then gave, another run would make
+        // the same calls. So only those are added.
         let time = pass.members[..member].last().map_or(0, |it| it.repetition.latest_time);
         let run = &mut pass.members[member];
         if run.is_consistent
@@ -158,6 +161,9 @@ impl<'a> Passes<'a> {
             pass.repeat_run(member);
             return Ok(true);
         }
+
+        // Otherwise the member runs from its start. A killed script ends the attempt at once, even
+        // on guessed replies.
         self.results[member] = self.execute(attempt, member, time).await;
         Path::InterruptedRun.count_if(self.is_interrupted(member));
         let (pass, is_last) = (&mut attempt.pass, member + 1 == self.members.len());

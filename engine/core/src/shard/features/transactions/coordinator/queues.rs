@@ -95,7 +95,8 @@ impl Queues {
     fn add(
         &mut self,
         connections: &mut Connections,
-        (replicas, env): (&Replicas, &mut ShardEnv),
+        replicas: &Replicas,
+        env: &mut ShardEnv,
         Arrival {
             slot,
             database,
@@ -115,10 +116,14 @@ impl Queues {
         };
         let slots = known_slots(&context.locator, member.commands.iter(), &member.watched);
         let position = if let Condition::InSequence(at) = condition { Some(at) } else { None };
+
+        // If this node leads all its slots, it was sent to save round trips, and needs no batch.
         let is_forwarded = requester.is_remote()
             && position.is_none()
             && context.members.supports(RELEASE_0_5)
             && common_leader(replicas, &slots) == Some(context.me);
+
+        // The other half of its time is left to its sender, in case it goes back.
         let (now, bytes) = (context.now.moment, body.len());
         let expires_at = now + deadline.since(now) / 2;
         let it = Submission {
@@ -258,7 +263,7 @@ pub(crate) fn admit_arrivals(connections: &mut Connections) {
         with_clients(|Clients { connections, submissions, forwarder, .. }, slots, env| {
             let Submissions { steps, messages } = std::mem::take(&mut *slots.submissions);
             for arrival in steps {
-                submissions.add(connections, (&slots.replicas, env), arrival);
+                submissions.add(connections, &slots.replicas, env, arrival);
             }
             for (message, from, requester) in messages {
                 match message {

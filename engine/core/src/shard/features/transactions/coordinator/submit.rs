@@ -229,7 +229,8 @@ impl Coordinator {
             let request = program.request(slot);
             queue_here(
                 deadlines,
-                (slot, request.database),
+                slot,
+                request.database,
                 self.commands_of(&request, Condition::Always),
             )
             .await

@@ -86,13 +86,14 @@ impl HotKeyWarning {
 impl Participant<'_> {
     /// Locks a slot in which no other attempt holds locks.
     pub(super) fn lock_whole_slot(&mut self, id: AttemptId) -> StepAnswer {
-        self.lock((id, 0), &Footprint::WholeSlot).err().unwrap_or(StepAnswer::Done)
+        self.lock(id, 0, &Footprint::WholeSlot).err().unwrap_or(StepAnswer::Done)
     }
 
     /// Takes the locks of the step with this number, or returns the answer that refuses the step.
     fn lock(
         &mut self,
-        (id, number): (AttemptId, u32),
+        id: AttemptId,
+        number: u32,
         footprint: &Footprint<'_>,
     ) -> Result<(), StepAnswer> {
         wake_waiters(self.replicas, self.env);
@@ -123,7 +124,10 @@ impl Participant<'_> {
             .holder(id)
             .filter(|holder| holder.decision_slot.is_none())
             .ok_or(StepAnswer::Lost)?;
-        holder.steps.insert(number).then_some(()).ok_or(StepAnswer::Lost)?;
+        // The forwarder may repeat a step, whose commands must not run twice.
+        if !holder.steps.insert(number) {
+            return Err(StepAnswer::Lost);
+        }
         holder.active_at = now.moment;
         holder.lock(footprint);
         Ok(())
@@ -170,9 +174,12 @@ impl Participant<'_> {
         {
             return format!("-{text}\r\n").into_bytes();
         }
+
+        // A `Run` does not wait here for a lock, so attempts cannot deadlock. After a conflict, its
+        // coordinator starts again, and waits in the order of the slots.
         let footprint = Footprint::of(kind, body);
         if mode != RunMode::Unlocked
-            && let Err(answer) = self.lock((id, number), &footprint)
+            && let Err(answer) = self.lock(id, number, &footprint)
         {
             // Spares the coordinator an abort and a `Lock` step, which would be refused.
             let is_busy = answer == StepAnswer::Conflict && self.local_slot().is_lock_queue_full();
@@ -181,11 +188,13 @@ impl Participant<'_> {
         let report = time.map(|time| self.time_report(&footprint, time));
         let locks = Locks::of_mut(&mut self.local_slot().transition_state);
         let lookups = locks.and_then(|it| Some(it.holder(id)?.lookups.current));
+
+        // The commands run, but their change is returned instead of applied.
         let mut reply = std::mem::take(&mut self.replicas.scratch.reply);
         self.scripts.allow_restart();
         self.scripts.now = self.env.context.now.moment;
         self.replicas.scratch.changes.is_tentative = true;
-        let change = self.run_tentatively(database, (run, &footprint), &mut reply);
+        let change = self.run_tentatively(database, run, &footprint, &mut reply);
         self.replicas.scratch.changes.is_tentative = false;
         let spans = std::mem::take(&mut self.replicas.scratch.argument_spans);
         self.replicas.scratch.recycle_spans(spans);
@@ -201,6 +210,9 @@ impl Participant<'_> {
         if reply.len() > BODY_BYTES_MAX.max(script_bytes_max) && is_remote {
             reply = too_long::fit_into_frame(Kind::of(kind, body), &reply, format.resp3);
         }
+
+        // The attempt keeps that change until its commit. The prefix of the answer tells the
+        // coordinator whether the slot has writes.
         let prefix = match change {
             None => Err(StepAnswer::Lost.encode()),
             Some(_) if must_restart => {
@@ -299,7 +311,8 @@ impl Participant<'_> {
     fn run_tentatively(
         &mut self,
         database: Database,
-        (run, footprint): (&Run<'_>, &Footprint<'_>),
+        run: &Run<'_>,
+        footprint: &Footprint<'_>,
         reply: &mut Vec<u8>,
     ) -> Option<TentativeChange> {
         let (slot, Commands { kind, format, body, .. }) = (self.slot, run.commands);
@@ -308,6 +321,8 @@ impl Participant<'_> {
             &mut self.replicas.local_slots[self.slot_index];
         let Context { hasher, command_settings, counters, now, .. } = &mut self.env.context;
         let holder = Locks::of_mut(transition_state).and_then(|locks| locks.holder(run.id));
+
+        // An unlocked step may have no holder, and so no earlier writes.
         let mut no_writes = PendingWrites::default();
         let (writes, wall, lookups) = match holder {
             Some(LockHolder { writes, wall, lookups, .. }) => (writes, *wall, &mut lookups.current),
@@ -324,6 +339,8 @@ impl Participant<'_> {
             database,
             hot_keys,
         };
+
+        // `TentativeStep` chooses the tables, and `execute` runs the commands on them.
         let spans = &mut self.replicas.scratch.argument_spans;
         let mut execution = execution(slot, body, spans, self.scripts);
         let step = TentativeStep {

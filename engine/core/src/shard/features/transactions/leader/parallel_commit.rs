@@ -29,6 +29,7 @@ use crate::shard::protocol::step::StepAnswer::{self, Done, Lost, Running, Skippe
 /// A decision slot stages no more bytes: logging them twice would cost more than an fsync.
 const STAGED_BYTES_MAX: usize = 1 << 20;
 
+/// The answer to a step, and what that answer waits for.
 pub(super) type Vote = (StepAnswer, Durability);
 
 /// Whether every node that may come to lead a slot can finish a staged transaction. In a cache,
@@ -57,7 +58,8 @@ impl Participant<'_> {
     pub(crate) fn execute_commit_step(
         &mut self,
         head: &SlotRequestHeader,
-        (id, step): (AttemptId, CommitStep),
+        id: AttemptId,
+        step: CommitStep,
         requester: Requester,
     ) {
         let voting =
@@ -68,14 +70,14 @@ impl Participant<'_> {
                 if let Some(error) = self.write_refusal(id) {
                     return self.env.reply(requester, &error_reply(error));
                 }
-                self.stage((id, step_count), decision_slot, &other_slots)
+                self.stage(id, step_count, decision_slot, &other_slots)
             }
             CommitStep::WritePage(page) => match self.write_page(id, &page) {
                 Ok(vote) => vote,
                 Err(error) => return self.env.reply(requester, &error_reply(error)),
             },
             CommitStep::KeepLocks(channels) => {
-                return self.keep_locks(head, (id, channels), requester);
+                return self.keep_locks(head, id, channels, requester);
             }
             CommitStep::Check => self.check(id),
             CommitStep::Decide => self.decide(id),
@@ -91,7 +93,8 @@ impl Participant<'_> {
     /// Takes no locks, so a slot that has neither locks nor an intent never gets that intent.
     fn stage(
         &mut self,
-        (id, step_count): (AttemptId, u32),
+        id: AttemptId,
+        step_count: u32,
         decision_slot: Slot,
         other_slots: &[Slot],
     ) -> Vote {

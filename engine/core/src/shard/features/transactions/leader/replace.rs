@@ -153,6 +153,9 @@ impl Participant<'_> {
                 answer.obstacle.get_or_insert(Obstacle::Refusal);
                 break;
             }
+
+            // A later step can roll back to here. Between two members, the clients that are blocked
+            // on these keys get their turn.
             let savepoint = self.savepoint(id, call);
             let unserved = call.options.begins_member.then(|| self.serve_blocked_clients(id));
             let result = match unserved.flatten() {
@@ -172,6 +175,7 @@ impl Participant<'_> {
                 holder.guessed_time.add(call, time);
                 holder.savepoints.push(savepoint);
             }
+            // The later calls would not follow this one, so the step ends.
             if let Err(obstacle) = result {
                 self.undo_call(id);
                 answer.obstacle.get_or_insert(obstacle);

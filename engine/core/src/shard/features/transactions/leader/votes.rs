@@ -101,7 +101,8 @@ impl Participant<'_> {
         &mut self,
         &SlotRequestHeader { slot, deadline, .. }: &SlotRequestHeader,
         requester: Requester,
-        (answer, durability): (&'static [u8], Durability),
+        answer: &'static [u8],
+        durability: Durability,
         voting: Option<AttemptId>,
     ) {
         let Self { participants, replicas, env, slot_index, .. } = self;
@@ -126,6 +127,8 @@ impl Participant<'_> {
             }
             _ => FsyncState::NotNeeded,
         };
+
+        // A later leader may replace the change, so only a commit in this term counts.
         let leadership = (group.era(), group.term());
         let version = if let Durability::SyncedUpTo(it) = durability { it } else { group.last() };
         let needs_durable_commit =
@@ -138,6 +141,8 @@ impl Participant<'_> {
                 group.request_fsyncs(out);
             });
         }
+
+        // `try_to_send` checks all this now, and again in each turn.
         let progress = voting.map(|id| (id, env.context.now.moment + PROGRESS_INTERVAL));
         let requester = Some(requester);
         let mut vote = PendingVote {
@@ -229,6 +234,8 @@ fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVo
     let PendingVote { slot, leadership, version, deadline, requester, answer, .. } = *vote;
     let now = env.context.now.moment;
     let Some(requester) = requester else { return deadline <= now };
+
+    // First, has a majority committed the change in the term of the step?
     let (era, term) = leadership;
     let group = replicas.group(slot).filter(|it| it.era() == era);
     // The acknowledgement that commits the change can also complete a leader transfer.
@@ -241,6 +248,8 @@ fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVo
         let keeps_up = |node| group.is_synced(node) && env.peers.is_reachable(node);
         now < until && group.voters_lacking(version).any(keeps_up)
     });
+
+    // Second, is the change on this node's disk, if it has to be?
     if let Some(wal) = replicas.feed.disk.as_mut().map(|disk| &mut disk.wal) {
         match vote.sync {
             FsyncState::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),
@@ -255,6 +264,8 @@ fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVo
     if is_committed || has_resigned {
         vote.version = Version::ZERO;
     }
+
+    // A leader that is deposed before the commit cannot tell whether its successor has the change.
     if vote.version == Version::ZERO && is_durable && !awaits_voter {
         env.reply(requester, answer);
     } else if vote.version != Version::ZERO && !is_leader || deadline <= now {

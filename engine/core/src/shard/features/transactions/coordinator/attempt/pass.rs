@@ -220,7 +220,7 @@ impl Pass {
             let (made, is_certain) = (&mut run.calls[number], self.is_exact || run.is_simple);
             let (slot, reply_bytes) =
                 (self.slots.entry(made.slot).or_default(), made.reply_bytes());
-            made.add_to(slot, (member, is_certain), reply_bytes, &mut run.budget);
+            made.add_to(slot, member, is_certain, reply_bytes, &mut run.budget);
             self.is_exact &=
                 slot.reply(made.position).is_some_and(|it| Some(it) == made.reply.as_ref());
             self.bytes += made.bytes();
@@ -261,7 +261,7 @@ impl Pass {
                 return false;
             }
         }
-        made.add_to(calls, (member, self.is_exact || run.is_simple), reply_bytes, &mut run.budget);
+        made.add_to(calls, member, self.is_exact || run.is_simple, reply_bytes, &mut run.budget);
         run.calls.push(made);
         true
     }
@@ -395,7 +395,8 @@ impl MadeCall {
     fn add_to(
         &mut self,
         slot: &mut SlotCalls,
-        (member, is_certain): (usize, bool),
+        member: usize,
+        is_certain: bool,
         expected_reply_bytes: usize,
         budget: &mut Budget,
     ) {

@@ -46,6 +46,9 @@ impl Attempt {
     ) -> Result<Vec<Vec<u8>>, AttemptError> {
         self.steps_in_turn += requests.len();
         self.pause_if_due(false).await?;
+
+        // A slot of this shard may answer at once. The other calls are only queued for the next
+        // round.
         let (first, mut unanswered) = (self.pass.call_count(), Vec::new());
         let shared = CallOptions {
             resp3,
@@ -82,6 +85,8 @@ impl Attempt {
                 unanswered.retain(|slot| !self.pass.slots[slot].unsent.is_empty());
             }
         }
+
+        // A call that is still unanswered gets a guess, so that the member can go on.
         let guess = |site, call: &Call, similar| {
             with_clients(|clients, _, env| clients.guesses.guess(&env.context, site, call, similar))
         };

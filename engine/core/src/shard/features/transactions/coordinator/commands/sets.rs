@@ -26,6 +26,8 @@ impl Call<'_> {
         let keys: Vec<_> = set.sources.clone().map(|index| args.get(index)).collect();
         let opened = self.values().open(&keys, SMALL_COLLECTION_BYTES.get(), lookup).await?;
         let mut sources: Vec<Source<'_>> = opened.iter().enumerate().collect();
+
+        // As in Redis, only the missing keys before the first one of a wrong type cause events.
         for (_, source) in &sources {
             if !source.exists() {
                 if lookup == Lookup::Counted {
@@ -41,6 +43,9 @@ impl Call<'_> {
         // Redis adds scores in this order, which affects the rounding.
         sources[usize::from(set.operator == Operator::Difference)..]
             .sort_by_key(|it| it.1.part.len);
+
+        // If a large destination is also a source, and mostly stays, editing it in its slot spares
+        // copying it twice.
         let destination = command.is_write().then(|| args.get(1));
         let total_len = opened.iter().map(|it| it.part.len).sum();
         let edited = sources.iter().position(|&(number, it)| {
@@ -57,6 +62,8 @@ impl Call<'_> {
             combination.values.notify(&target.1.key, &[result_event(command)]).await?;
             return Ok(count_reply(len));
         }
+
+        // Otherwise the coordinator builds the result from pages of the sources.
         let result = match set.operator {
             Operator::Union => combination.union(&sources).await?,
             _ => combination.filter(sources[0], &sources[1..]).await?,
@@ -179,7 +186,8 @@ impl Combination<'_> {
     }
 }
 
-fn number_and_kind((number, value): Source<'_>) -> (usize, Kind) {
+fn number_and_kind(source: Source<'_>) -> (usize, Kind) {
+    let (number, value) = source;
     (number, if value.holds(Kind::SortedSet) { Kind::SortedSet } else { Kind::Set })
 }
 

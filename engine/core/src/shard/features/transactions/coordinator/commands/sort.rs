@@ -35,6 +35,9 @@ impl Call<'_> {
             (None, Some(sorting)) => sorting,
             (error, _) => return error.ok_or(AttemptError::Lost),
         };
+
+        // The source's slot may be able to sort and limit the elements. Otherwise they come here,
+        // and so do their weights for BY.
         let selected = self.select_in_slot(&source, &sorting).await?;
         let mut values = self.values();
         if let Some(elements) = selected {
@@ -47,6 +50,8 @@ impl Call<'_> {
                 return Ok(error_reply(&text));
             }
         }
+
+        // Only the elements within LIMIT need their values for GET.
         look_up(&mut values, &mut sorting).await?;
         let result = match sorting.result() {
             Ok(result) => result,
@@ -58,6 +63,8 @@ impl Call<'_> {
             values.spend(reply.len()).await?;
             return Ok(reply);
         };
+
+        // With STORE, the list is built in parts, between which the shard serves other clients.
         let mut list = OwnedCollection::new(Kind::List);
         for batch in result.chunks(BATCH_LEN) {
             values.edit(&mut list, |editor| {
@@ -127,7 +134,8 @@ async fn look_up(values: &mut Values<'_>, sorting: &mut Sorting<'_>) -> Result<(
     Ok(())
 }
 
-fn read_of((key, field): &SortLookup<'_>) -> ValueRead {
+fn read_of(lookup: &SortLookup<'_>) -> ValueRead {
+    let (key, field) = lookup;
     let selection = field.map_or(Selection::Whole, |field| Selection::Named(pack_names([field])));
     ValueRead::new(key, selection, SMALL_VALUE_BYTES.get())
 }
