@@ -189,8 +189,8 @@ async fn run_round(id: GroupId, has_lock: bool) {
         return with_group(id, |it| it.put_back(members));
     }
 
-    // A second peek shows that the earlier keys were still empty after that, as each member's order
-    // of keys requires.
+    // A second peek confirms that each member's earlier keys are empty after its chosen key had
+    // elements.
     if plan.has_takes() && query.lost_time().is_zero() {
         query = ask(if holds { Question::Hold } else { Question::Peek }, id, &keys).await;
         // No member may count on the take of a client that has gone.

@@ -112,10 +112,8 @@ pub(super) fn plan_call(
     }
     match (TaskPlan::of(command), command.cross_slot()) {
         (task @ (TaskPlan::Sweep(_) | TaskPlan::Split(_)), _) => CallPlan::Task(task),
-        // SORT and the pops have a task, which also serves them outside of transactions.
-        (_, Some(plan)) if !matches!(plan, CrossSlotPlan::Sort | CrossSlotPlan::FirstNonEmpty) => {
-            CallPlan::CrossSlot(plan)
-        }
+        // SORT needs pages only for a large source, which the last arms decide.
+        (_, Some(plan)) if plan != CrossSlotPlan::Sort => CallPlan::CrossSlot(plan),
         _ if command.is_all_or_nothing() => CallPlan::AllOrNothing,
         (TaskPlan::Gather, _) if context.members.lacking(PAGING_FEATURES) == 0 => {
             // A forwarded command does not say which plan its client's shard has chosen.
@@ -128,7 +126,8 @@ pub(super) fn plan_call(
             match plan {
                 PagedPlan::Sets(_) => CallPlan::Paged(plan),
                 // The slot of the only source may be able to compute the result.
-                PagedPlan::Sort | PagedPlan::Selection => CallPlan::Task(TaskPlan::Gather),
+                PagedPlan::Sort => CallPlan::CrossSlot(CrossSlotPlan::Sort),
+                PagedPlan::Selection => CallPlan::Task(TaskPlan::Gather),
             }
         }
         (task, _) => CallPlan::Task(task),

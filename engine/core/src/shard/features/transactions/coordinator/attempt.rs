@@ -258,8 +258,8 @@ impl Attempt {
             count_round();
         }
 
-        // Each step gets the next number in its slot. The commit states their count, by which a
-        // leader finds that a failover has lost one.
+        // Each step that takes locks gets the next number in its slot. The commit states their
+        // count, by which a leader finds that a failover has lost one.
         let time = self.time.as_ref().filter(|_| mode != RunMode::Unlocked).map(|it| it.time);
         let (slots, mut steps) =
             (requests.iter().map(|it| it.slot).collect::<Vec<_>>(), Vec::new());
@@ -286,8 +286,8 @@ impl Attempt {
             self.renewal = Renewal::start(self.id, self.participants.len(), format);
         }
 
-        // All answers are read even after a failure, so that the next attempt knows every slot with
-        // a conflict.
+        // All answers are read, to learn every slot that has failed or has a conflict. A failure
+        // takes precedence.
         let (mut replies, mut conflicts, mut failure) = (Vec::new(), Vec::new(), None);
         let sent_at = task::now().wall;
         for (slot, answer) in slots.into_iter().zip(call_steps(steps).await) {

@@ -79,7 +79,8 @@ impl Coordinator {
                 Err(error) => error,
             };
 
-            // A simple member fails by itself only if one of its watched keys has changed.
+            // If a simple member has failed, the slots whose watched keys have changed count as
+            // failed too.
             let failed_member = execution.failed_member;
             let mut failed_slots = std::mem::take(&mut attempt.failed_slots);
             if failed_member.is_some_and(|at| batch.members[at].is_simple(&self.locator)) {

@@ -20,7 +20,7 @@ use crate::shard::runtime::{call, task};
 pub(super) struct Conditions<'a, W> {
     /// The caller can release the locks, and wait until a leader's clock has caught up.
     pub(super) may_await_clock: bool,
-    /// Otherwise the sender of a submitted transaction leaves no time to get a lease on them.
+    /// The caller has time to wait for a lease on the function libraries.
     pub(super) may_await_libraries: bool,
     /// The version of the function libraries, if the attempt has called a function.
     pub(super) libraries: Option<u64>,
@@ -50,9 +50,11 @@ impl Coordinator {
 
         // A function that was replaced meanwhile must not take effect.
         if let Some(used) = conditions.libraries {
-            let current = self.library_version(conditions.may_await_libraries).await?;
-            if current != Some(used) {
-                return Err(AttemptError::Lost);
+            match self.library_version(conditions.may_await_libraries).await? {
+                Some(current) if current == used => {}
+                // Its sender can wait for a lease.
+                None if self.is_forwarded() => return Err(AttemptError::MustRunAlone),
+                _ => return Err(AttemptError::Lost),
             }
         }
 

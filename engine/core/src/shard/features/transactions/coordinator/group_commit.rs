@@ -76,8 +76,8 @@ impl Runner {
         let outcome =
             if can_run { coordinator.execute_batch(&mut batch).await } else { batch.failed() };
 
-        // The members from the one at which this batch has ended would probably end the next one
-        // too. So that one is smaller.
+        // A batch that has ended early limits the next one: to the members before the rejected one,
+        // or to twice those that have committed.
         match &outcome {
             Outcome::Rejected(at @ 1.., _) => self.members_max = *at,
             Outcome::Committed(replies) => {

@@ -85,7 +85,6 @@ impl Coordinator {
 
             let mut attempt = Attempt::new(self.ids.next());
             attempt.awaits_apply = self.awaits_apply;
-            attempt.commit_deadline = self.forwarded.map(|deadlines| deadlines.commit);
             call::set_deadline(self.forwarded.map(|deadlines| deadlines.execution));
             let result = self.make_attempt(&mut attempt, &earlier, program, copies).await;
             call::set_deadline(None);
@@ -129,13 +128,15 @@ impl Coordinator {
     ) -> bool {
         let is_overdue = self.forwarded.is_some_and(|limits| call::has_passed(limits.execution));
         let has_time = elapsed < RETRY_TIME_MAX && !is_overdue;
-        // Only a wrong guess may have led to the slot that does not answer.
+        // A wrong guess may have led to the slot that does not answer, so a cache also retries
+        // without guesses.
         let stops_guessing = attempt.is_guessing_refused && !earlier.is_guessing_refused;
         match error {
             AttemptError::Conflict(_) | AttemptError::Lost => has_time,
             // However long the first attempt has taken, one with a better time follows.
             AttemptError::Time(_) => has_time || earlier.time == TimeChoice::NOW,
-            // The first happens only once, and `await_permission` ends the second.
+            // `Early` happens only once. After `Forbidden`, `await_permission` waits or ends the
+            // loop.
             AttemptError::Early(_) | AttemptError::Forbidden => true,
             // Its sender has more time to wait for a failover.
             AttemptError::Unreachable if self.is_forwarded() => false,
@@ -214,6 +215,8 @@ impl Coordinator {
             return Err(AttemptError::MustRunAlone);
         }
         self.await_lease().await;
+        // If it were set earlier, the rounds of a script would extend their time, as in a batch.
+        attempt.commit_deadline = self.forwarded.map(|deadlines| deadlines.commit);
         let origin = self.forwarded.and_then(|deadlines| deadlines.origin);
         let conditions = Conditions {
             may_await_clock: !earlier.has_awaited_clock,

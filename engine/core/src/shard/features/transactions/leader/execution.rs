@@ -124,7 +124,7 @@ impl Participant<'_> {
             .holder(id)
             .filter(|holder| holder.decision_slot.is_none())
             .ok_or(StepAnswer::Lost)?;
-        // The forwarder may repeat a step, whose commands must not run twice.
+        // No step runs twice.
         if !holder.steps.insert(number) {
             return Err(StepAnswer::Lost);
         }
@@ -340,7 +340,6 @@ impl Participant<'_> {
             hot_keys,
         };
 
-        // `TentativeStep` chooses the tables, and `execute` runs the commands on them.
         let spans = &mut self.replicas.scratch.argument_spans;
         let mut execution = execution(slot, body, spans, self.scripts);
         let step = TentativeStep {

@@ -175,7 +175,7 @@ impl Participant<'_> {
                 holder.guessed_time.add(call, time);
                 holder.savepoints.push(savepoint);
             }
-            // The later calls would not follow this one, so the step ends.
+            // Later calls may depend on this one, so the step ends.
             if let Err(obstacle) = result {
                 self.undo_call(id);
                 answer.obstacle.get_or_insert(obstacle);

@@ -47,8 +47,8 @@ impl Attempt {
         self.steps_in_turn += requests.len();
         self.pause_if_due(false).await?;
 
-        // A slot of this shard may answer at once. The other calls are only queued for the next
-        // round.
+        // A slot of this shard may answer at once. The other calls need a round, which is put off
+        // while the member can guess.
         let (first, mut unanswered) = (self.pass.call_count(), Vec::new());
         let shared = CallOptions {
             resp3,
