@@ -6,6 +6,7 @@ import redis
 from apscheduler.events import EVENT_JOB_EXECUTED
 from apscheduler.jobstores.redis import RedisJobStore
 from apscheduler.schedulers.background import BackgroundScheduler
+
 from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect, expect_squares, square
 
 producer, consumer = (

@@ -5,6 +5,7 @@ import asyncio
 from arq import Worker, create_pool
 from arq.connections import RedisSettings
 from arq.jobs import Job
+
 from common import (
     CONSUMER_URL,
     NUMBERS,

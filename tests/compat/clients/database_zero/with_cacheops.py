@@ -1,9 +1,10 @@
 """django-cacheops: a query is cached until an object that it matches is saved."""
 
 import django
-from common import PRODUCER_URL, expect
 from django.conf import settings
 from django.core.management import call_command
+
+from common import PRODUCER_URL, expect
 
 settings.configure(
     INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth", "cacheops"],

@@ -5,8 +5,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import redis
-from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 
+from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 from tests.harness.waiting import PATIENCE, until
 
 POSITIVE = ("current_connections-clients", "memory", "total_connections", "total_operations")

@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 
 import redis
 import requests
-from common import CONSUMER_URL, PRODUCER_URL, expect
 
+from common import CONSUMER_URL, PRODUCER_URL, expect
 from tests.harness.nodes import Server, running
 from tests.harness.ports import reserved_ports
 

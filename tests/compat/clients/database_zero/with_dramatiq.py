@@ -5,6 +5,11 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import dramatiq
+from dramatiq import rate_limits, results
+from dramatiq.brokers.redis import RedisBroker
+from dramatiq.rate_limits.backends import RedisBackend as RedisLimiterBackend
+from dramatiq.results.backends import RedisBackend as RedisResultBackend
+
 from common import (
     BATCHES,
     CONSUMER_URL,
@@ -16,10 +21,6 @@ from common import (
     square,
     worker,
 )
-from dramatiq import rate_limits, results
-from dramatiq.brokers.redis import RedisBroker
-from dramatiq.rate_limits.backends import RedisBackend as RedisLimiterBackend
-from dramatiq.results.backends import RedisBackend as RedisResultBackend
 
 THREADS = 16
 LIMIT = 5

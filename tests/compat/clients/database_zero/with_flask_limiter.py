@@ -1,8 +1,9 @@
 """Flask-Limiter with each strategy of limits: three requests per user, and more after reset()."""
 
-from common import PRODUCER_URL, expect
 from flask import Flask, request
 from flask_limiter import Limiter
+
+from common import PRODUCER_URL, expect
 
 USERS = range(20)
 

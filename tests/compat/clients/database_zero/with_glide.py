@@ -4,6 +4,7 @@ import asyncio
 from urllib.parse import urlsplit
 
 import glide
+
 from common import NUMBERS, PRODUCER_URL, SECONDS_MAX, expect
 
 SWAP = """local first, second = unpack(redis.call('MGET', KEYS[1], KEYS[2]))

@@ -1,11 +1,12 @@
 """LangChain: the cache of answers, the chat history and the key-value store."""
 
 import redis
-from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 from langchain_community.cache import RedisCache
 from langchain_community.chat_message_histories import RedisChatMessageHistory
 from langchain_community.storage import RedisStore
 from langchain_core.language_models import FakeListLLM
+
+from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 
 cache = RedisCache(redis.from_url(PRODUCER_URL), ttl=600)
 model = FakeListLLM(responses=["first", "second", "third"], cache=cache)

@@ -4,7 +4,6 @@ import asyncio
 import os
 
 from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
-
 from tests.harness.waiting import PATIENCE, until
 
 # Otherwise the import downloads a price list.

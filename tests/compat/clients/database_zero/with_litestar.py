@@ -2,8 +2,9 @@
 
 import asyncio
 
-from common import CONSUMER_URL, PRODUCER_URL, expect
 from litestar.stores.redis import RedisStore
+
+from common import CONSUMER_URL, PRODUCER_URL, expect
 
 KEYS = [f"key{number}" for number in range(500)]
 

@@ -3,6 +3,7 @@
 import asyncio
 
 from agents.extensions.memory import RedisSession
+
 from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 
 

@@ -4,6 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pottery
 import redis
+
 from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, SECONDS_MAX, expect
 
 clients = [redis.from_url(url) for url in (PRODUCER_URL, CONSUMER_URL)]

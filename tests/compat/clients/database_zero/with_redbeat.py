@@ -5,9 +5,9 @@ from datetime import timedelta
 import redis
 from celery import Celery
 from celery.schedules import schedule
-from common import NUMBERS, PRODUCER_URL, expect, worker
 from redbeat import RedBeatSchedulerEntry
 
+from common import NUMBERS, PRODUCER_URL, expect, worker
 from tests.harness.waiting import PATIENCE, until
 
 app = Celery(broker=PRODUCER_URL)

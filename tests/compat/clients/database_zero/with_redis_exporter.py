@@ -4,8 +4,8 @@ from pathlib import Path
 
 import redis
 import requests
-from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 
+from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 from tests.harness.nodes import Server, running
 from tests.harness.ports import reserved_ports
 

@@ -6,8 +6,9 @@ from collections.abc import Callable
 from wsgiref.simple_server import make_server
 
 import redis
-from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 from requests_cache import CachedSession, RedisCache
+
+from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 
 
 def unique_page(_: dict[str, object], start_response: Callable[..., object]) -> list[bytes]:

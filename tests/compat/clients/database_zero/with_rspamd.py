@@ -5,8 +5,8 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import requests
-from common import PRODUCER_URL, expect
 
+from common import PRODUCER_URL, expect
 from tests.harness.nodes import Server, running
 from tests.harness.ports import reserved_ports
 

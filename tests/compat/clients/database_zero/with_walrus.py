@@ -3,6 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import walrus
+
 from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 
 databases = [walrus.Database.from_url(url) for url in (PRODUCER_URL, CONSUMER_URL)]

@@ -1,6 +1,7 @@
 """Celery: tasks with results, a chord, and a broadcast to the workers."""
 
 from celery import Celery, chord
+
 from common import (
     BATCHES,
     PRODUCER_URL,

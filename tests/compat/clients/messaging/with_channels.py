@@ -3,6 +3,7 @@
 import asyncio
 
 from channels_redis.core import RedisChannelLayer
+
 from common import BATCHES, CONSUMER_URL, PRODUCER_URL, expect
 
 

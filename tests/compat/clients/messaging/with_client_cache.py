@@ -3,8 +3,9 @@
 import time
 
 import redis
-from common import CONSUMER_URL, NUMBERS, POLL_SECONDS, PRODUCER_URL, expect
 from redis.cache import CacheConfig
+
+from common import CONSUMER_URL, NUMBERS, POLL_SECONDS, PRODUCER_URL, expect
 
 writer = redis.from_url(PRODUCER_URL)
 reader = redis.from_url(CONSUMER_URL, protocol=3, cache_config=CacheConfig())

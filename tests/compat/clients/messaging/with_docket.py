@@ -2,6 +2,8 @@
 
 import asyncio
 
+from docket import Docket, Worker
+
 from common import (
     BATCHES,
     CONSUMER_URL,
@@ -10,7 +12,6 @@ from common import (
     expect_squares,
     square,
 )
-from docket import Docket, Worker
 
 
 async def square_task(number: int) -> int:

@@ -2,6 +2,8 @@
 
 import asyncio
 
+from faststream.redis import RedisBroker, StreamSub
+
 from common import (
     CONSUMER_URL,
     NUMBERS,
@@ -12,7 +14,6 @@ from common import (
     expect_squares,
     square,
 )
-from faststream.redis import RedisBroker, StreamSub
 
 ROUTES = ({"channel": "channel"}, {"list": "list"}, {"stream": "stream"})
 

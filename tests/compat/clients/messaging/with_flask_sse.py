@@ -3,9 +3,10 @@
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 
-from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, await_subscriber, expect
 from flask import Flask
 from flask_sse import sse
+
+from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, await_subscriber, expect
 
 
 def application(url: str) -> Flask:

@@ -1,7 +1,8 @@
 """Huey: tasks with results, and a consumer that blocks."""
 
-from common import BATCHES, PRODUCER_URL, expect_each_job_ran_once, expect_squares, square, worker
 from huey import RedisHuey
+
+from common import BATCHES, PRODUCER_URL, expect_each_job_ran_once, expect_squares, square, worker
 
 huey = RedisHuey(url=PRODUCER_URL)
 square_task = huey.task()(square)

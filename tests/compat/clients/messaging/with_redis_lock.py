@@ -3,8 +3,9 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import redis
-from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 from redis_lock import Lock
+
+from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, expect
 
 clients = [redis.from_url(url, socket_timeout=None) for url in (PRODUCER_URL, CONSUMER_URL)]
 

@@ -1,6 +1,9 @@
 """RQ: a worker on one queue (BLMOVE) and on two (BLPOP), dependencies, and a shutdown command."""
 
 import redis
+from rq import Queue
+from rq.command import send_shutdown_command
+
 from common import (
     BATCHES,
     CONSUMER_URL,
@@ -13,8 +16,6 @@ from common import (
     square,
     worker,
 )
-from rq import Queue
-from rq.command import send_shutdown_command
 
 client = redis.from_url(PRODUCER_URL, socket_timeout=None)
 for batch, names in zip(BATCHES, (["a"], ["b", "c"]), strict=True):

@@ -2,6 +2,8 @@
 
 import asyncio
 
+from saq import Queue
+
 from common import (
     BATCHES,
     POLL_SECONDS,
@@ -11,7 +13,6 @@ from common import (
     square,
     worker,
 )
-from saq import Queue
 
 
 async def square_job(_: object, *, number: int) -> int:

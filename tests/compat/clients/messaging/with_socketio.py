@@ -4,6 +4,7 @@ import asyncio
 
 import socketio
 from aiohttp import web
+
 from common import CONSUMER_URL, NUMBERS, PRODUCER_URL, await_subscriber, expect
 
 

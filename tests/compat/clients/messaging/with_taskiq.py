@@ -2,8 +2,9 @@
 
 import asyncio
 
-from common import BATCHES, PRODUCER_URL, expect_each_job_ran_once, expect_squares, square, worker
 from taskiq_redis import RedisAsyncResultBackend, RedisStreamBroker
+
+from common import BATCHES, PRODUCER_URL, expect_each_job_ran_once, expect_squares, square, worker
 
 broker = RedisStreamBroker(PRODUCER_URL).with_result_backend(RedisAsyncResultBackend(PRODUCER_URL))
 square_task = broker.register_task(square, task_name="square")
