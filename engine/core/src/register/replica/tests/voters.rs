@@ -33,6 +33,8 @@ fn one_node_of_three_does_not_suffice_while_another_restarts() {
         cluster.end(2, Presence::Stopped);
         cluster.run(3 * SECOND);
         cluster.cut.insert(0);
+        // Without a directory, node 2 votes only because its side leads the slots.
+        cluster.leaders = vec![1];
         cluster.restart(2);
         assert_refuses(&mut cluster, 0);
         add(&mut cluster, 1, "v");
