@@ -270,7 +270,8 @@ impl ShardIo<'_> {
     }
 
     /// Recalls all reads of the connection and slot in `position`.
-    fn recall(&mut self, position @ (connection, slot, _): Position) {
+    fn recall(&mut self, position: Position) {
+        let (connection, slot, _) = position;
         let reads: Vec<_> = self.forwarder.follower_reads.ids_in(position).collect();
         let mut recalled = Vec::new();
         for (position, id) in reads {
