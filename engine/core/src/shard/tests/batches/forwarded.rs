@@ -73,16 +73,19 @@ fn a_forwarded_transaction_whose_answer_is_lost_is_not_repeated() {
 
 #[test]
 fn a_forwarded_script_goes_back_before_its_sender_times_out() {
-    let mut cluster = cluster();
-    cluster.shard(B).clients.forwarder.set_leader_wait(Duration::from_secs(1));
-    let client = begin(&mut cluster, B, STALLED);
-    settle(&mut cluster);
-    assert!(!cluster.may_exit(C));
-    wait_millis(&mut cluster, 1500);
-    assert!(cluster.may_exit(C));
-    cluster.create_slot(A, slot_of(b"x"));
-    wait_millis(&mut cluster, 500);
-    assert_eq!([results(&mut cluster, client), run(&mut cluster, A, "GET a")], [":1", "$1 1"]);
+    // A round of guesses has a time limit of its own, and no reply is guessed after COPY.
+    for script in [STALLED.into(), STALLED.replace("EVAL ", "EVAL redis.call('COPY','a','b')")] {
+        let mut cluster = cluster();
+        cluster.shard(B).clients.forwarder.set_leader_wait(Duration::from_secs(1));
+        let client = begin(&mut cluster, B, &script);
+        settle(&mut cluster);
+        assert!(!cluster.may_exit(C));
+        wait_millis(&mut cluster, 1500);
+        assert!(cluster.may_exit(C));
+        cluster.create_slot(A, slot_of(b"x"));
+        wait_millis(&mut cluster, 500);
+        assert_eq!([results(&mut cluster, client), run(&mut cluster, A, "GET a")], [":1", "$1 1"]);
+    }
 }
 
 #[test]

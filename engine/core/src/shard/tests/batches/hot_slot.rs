@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use piccolo_command::pubsub::directory;
-use piccolo_schema::features::{PARALLEL_COMMIT, TRANSACTION_BATCHES};
+use piccolo_schema::features::{PARALLEL_COMMIT, RELEASE_0_6, TRANSACTION_BATCHES};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::time::Now;
 
@@ -172,12 +172,16 @@ fn a_member_that_needs_memory_on_a_full_node_fails_alone() {
 
 #[test]
 fn a_member_whose_slot_has_no_leader_fails_alone() {
-    let mut cluster = cluster();
-    let [unserved, other] = submit_all(&mut cluster, ["<INCR k; INCR x>", "<INCR k; INCR a>"]);
-    wait_millis(&mut cluster, 1500);
-    assert_eq!(results(&mut cluster, other), "*2 :1 :1");
-    wait_millis(&mut cluster, 6000);
-    assert!(results(&mut cluster, unserved).starts_with("-CLUSTERDOWN"));
+    // A round of guesses has a time limit of its own, and an older member prevents guesses.
+    for lacking in [0, RELEASE_0_6] {
+        let mut cluster = cluster();
+        cluster.disable_feature(lacking);
+        let [unserved, other] = submit_all(&mut cluster, ["<INCR k; INCR x>", "<INCR k; INCR a>"]);
+        wait_millis(&mut cluster, 1500);
+        assert_eq!(results(&mut cluster, other), "*2 :1 :1");
+        wait_millis(&mut cluster, 6000);
+        assert!(results(&mut cluster, unserved).starts_with("-CLUSTERDOWN"));
+    }
 }
 
 #[test]

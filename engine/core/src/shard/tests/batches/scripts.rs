@@ -241,29 +241,31 @@ fn the_messages_of_a_batch_keep_their_order_also_among_keyspace_events() {
 
 #[test]
 fn a_batch_does_not_commit_a_function_that_was_replaced_meanwhile() {
-    let mut cluster = cluster();
-    cluster.create_slot(A, stored::slot());
-    wait_millis(&mut cluster, 2000);
-    let load = |cluster: &mut Cluster, commands| {
-        let (client, body) = (cluster.client(A), calls(commands));
-        let code =
-            format!("#!lua name=l\nredis.register_function('f',function() return{body} end)");
-        cluster.send(client, &["FUNCTION", "LOAD", "REPLACE", &code]);
-        settle(cluster);
-        assert_eq!(results(cluster, client), "$1 l");
-    };
-    load(&mut cluster, "INCR k, INCR d");
-    assert_eq!(run(&mut cluster, C, "FCALL f 2 k d"), "*2 :1 :1");
-    assert_eq!(run_all(&mut cluster, ["FCALL f 2 k d"; 2]), ["*2 :2 :2", "*2 :3 :3"]);
-    assert_eq!(counts(&mut cluster), (1, 2));
-    // The function waits for a slot that has no leader yet.
-    load(&mut cluster, "INCR k, INCR x");
-    let [client] = submit_all(&mut cluster, ["FCALL f 2 k d"]);
-    settle(&mut cluster);
-    load(&mut cluster, "DECR k, DECR x");
-    cluster.create_slot(A, slot_of(b"x"));
-    wait_millis(&mut cluster, 500);
-    assert_eq!(results(&mut cluster, client), "*2 :2 :-1");
+    // After a guess, the function runs again, and so finds the new code by itself.
+    for mut cluster in [cluster(), cluster_without_guesses()] {
+        cluster.create_slot(A, stored::slot());
+        wait_millis(&mut cluster, 2000);
+        let load = |cluster: &mut Cluster, commands| {
+            let (client, body) = (cluster.client(A), calls(commands));
+            let code =
+                format!("#!lua name=l\nredis.register_function('f',function() return{body} end)");
+            cluster.send(client, &["FUNCTION", "LOAD", "REPLACE", &code]);
+            settle(cluster);
+            assert_eq!(results(cluster, client), "$1 l");
+        };
+        load(&mut cluster, "INCR k, INCR d");
+        assert_eq!(run(&mut cluster, C, "FCALL f 2 k d"), "*2 :1 :1");
+        assert_eq!(run_all(&mut cluster, ["FCALL f 2 k d"; 2]), ["*2 :2 :2", "*2 :3 :3"]);
+        assert_eq!(counts(&mut cluster), (1, 2));
+        // The function waits for a slot that has no leader yet.
+        load(&mut cluster, "INCR k, INCR x");
+        let [client] = submit_all(&mut cluster, ["FCALL f 2 k d"]);
+        settle(&mut cluster);
+        load(&mut cluster, "DECR k, DECR x");
+        cluster.create_slot(A, slot_of(b"x"));
+        wait_millis(&mut cluster, 500);
+        assert_eq!(results(&mut cluster, client), "*2 :2 :-1");
+    }
 }
 
 #[test]
