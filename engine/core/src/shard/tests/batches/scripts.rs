@@ -242,7 +242,8 @@ fn the_messages_of_a_batch_keep_their_order_also_among_keyspace_events() {
 #[test]
 fn a_batch_does_not_commit_a_function_that_was_replaced_meanwhile() {
     // After a guess, the function runs again, and so finds the new code by itself.
-    for mut cluster in [cluster(), cluster_without_guesses()] {
+    for start in [cluster, cluster_without_guesses] {
+        let mut cluster = start();
         cluster.create_slot(A, stored::slot());
         wait_millis(&mut cluster, 2000);
         let load = |cluster: &mut Cluster, commands| {
