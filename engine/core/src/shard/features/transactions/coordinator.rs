@@ -3,10 +3,9 @@
 //!
 //! | part | what it does |
 //! |---|---|
-//! | [`single`] | the attempts of one transaction: start here |
-//! | [`batch`] | the attempts of several transactions that commit as one |
+//! | [`retries`] | makes attempts until one commits: start here |
+//! | [`single`], [`batch`] | what they run: one transaction, or several that commit as one |
 //! | [`execution`], [`commit`] | each attempt runs its commands, and then confirms and commits |
-//! | [`retries`] | what a failed attempt passes on to the next |
 //! | [`attempt`] | the steps that take locks, and those of the two-phase commit |
 //! | [`submit`], [`group_commit`] | the batches of a hot slot: at the sender, and at its leader |
 //! | [`forwarded`] | the transactions of other nodes' clients, if this node leads all their slots |

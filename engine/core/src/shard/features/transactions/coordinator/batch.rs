@@ -4,23 +4,23 @@
 mod execution;
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
-use piccolo_schema::locator::Locator;
 use piccolo_schema::time::Moment;
 
 use super::Coordinator;
 use super::attempt::{Attempt, AttemptError};
 use super::commit::Conditions;
 use super::executed::Executed;
-use super::retries::EarlierAttempts;
+use super::retries::{EarlierAttempts, Ending, Retry, Work};
 use crate::shard::features::transactions::member::Member;
 use crate::shard::mesh::work::PeerWrite;
 use crate::shard::protocol::failure::{Cause, Failure};
 use crate::shard::protocol::write_reply;
 use crate::shard::runtime::{call, task, wait};
-use execution::Execution;
 
 /// How long a batch may take until its `Commit`, so that a slot without a leader does not use up
 /// the time of the members that do not need it.
@@ -33,8 +33,9 @@ pub(super) const BATCH_REPLY_BYTES_MAX: usize = 8 << 20;
 pub(super) struct Batch<'a> {
     /// The batch may drop the last ones, which its outcome then does not concern.
     pub(super) members: Vec<&'a Member>,
-    /// If the batch starts without a contended slot, a conflict ends it.
-    pub(super) earlier: EarlierAttempts,
+    /// The slots that it waits for: its hot slot, and after the commit also those with conflicts.
+    /// A pipeline's batch has none, and a conflict ends it.
+    pub(super) contended_slots: BTreeSet<Slot>,
     /// The earliest time at which a member's client is told that the outcome is unknown.
     pub(super) deadline: Option<Moment>,
     /// The requests of members that their senders can cancel.
@@ -58,122 +59,136 @@ pub(super) enum Outcome {
     Unknown(Failure),
 }
 
+/// A batch while its coordinator makes attempts.
+struct Attempts<'a, 'm> {
+    coordinator: &'a Coordinator,
+    batch: &'a mut Batch<'m>,
+    gives_up_at: Moment,
+    /// The version of the function libraries that the attempt uses.
+    libraries: Option<u64>,
+    /// The member whose own error has ended the attempt.
+    failed_member: Option<usize>,
+    /// The slots that have not run the attempt's commands.
+    failed_slots: BTreeSet<Slot>,
+}
+
 impl Coordinator {
     /// Makes attempts until one commits, or the members should rather run alone.
     pub(super) async fn execute_batch(&self, batch: &mut Batch<'_>) -> Outcome {
         // A member that goes back needs half of its time for attempts of its own.
         let now = task::now().moment;
         let time_left = batch.deadline.map_or(Duration::MAX, |deadline| deadline.since(now));
-        let gives_up_at = now + FIRST_PHASE_TIME_MAX.min(time_left / 2);
-        let is_group_commit = !batch.earlier.contended_slots.is_empty();
-        loop {
-            let mut execution = Execution::default();
-            let mut attempt = batch.locked.take().unwrap_or_else(|| Attempt::new(self.ids.next()));
-            attempt.commit_deadline = batch.deadline;
-            call::set_deadline(Some(gives_up_at));
-            let result = self.attempt_batch(&mut attempt, batch, &mut execution).await;
-            call::set_deadline(None);
-            let error = match result {
-                Ok(executed) => return self.finish_batch(attempt, batch, executed).await,
-                Err(AttemptError::Unknown(error)) => return Outcome::Unknown(error),
-                Err(error) => error,
-            };
+        let contended_slots = batch.contended_slots.clone();
+        let mut earlier = EarlierAttempts { contended_slots, ..EarlierAttempts::default() };
+        let mut attempts = Attempts {
+            coordinator: self,
+            batch,
+            gives_up_at: now + FIRST_PHASE_TIME_MAX.min(time_left / 2),
+            libraries: None,
+            failed_member: None,
+            failed_slots: BTreeSet::new(),
+        };
+        match self.make_attempts(&mut attempts, &mut earlier).await {
+            Ending::Committed(Ok(replies)) => {
+                // The next batch would conflict with the intents unless it follows `Apply`.
+                wait::for_spawned_tasks().await;
+                batch.contended_slots = earlier.contended_slots;
+                let mut replies = replies.into_iter();
+                let counts = batch.members.iter().map(|member| member.commands.len());
+                Outcome::Committed(counts.map(|n| exec_reply(replies.by_ref().take(n))).collect())
+            }
+            Ending::Committed(Err(failure)) | Ending::Unknown(failure) => Outcome::Unknown(failure),
+            Ending::Aborted(error) => attempts.outcome_of(error),
+        }
+    }
+}
 
-            // If a simple member has failed, the slots whose watched keys have changed count as
-            // failed too.
-            let failed_member = execution.failed_member;
-            let mut failed_slots = std::mem::take(&mut attempt.failed_slots);
-            if failed_member.is_some_and(|at| batch.members[at].is_simple(&self.locator)) {
-                failed_slots.extend(attempt.pass.slots_with_changed_watch());
-            }
-            batch.earlier.is_guessing_refused |= attempt.is_guessing_refused;
-            attempt.abort_in_background();
-            // Lets the abort precede the next attempt.
-            wait::for_spawned_tasks().await;
+impl Work for Attempts<'_, '_> {
+    type Other = Infallible;
 
-            let may_retry = task::now().moment < gives_up_at;
-            if let Some(at @ 1..) = failed_member {
-                // The earlier members commit first, and may serve that blocked client.
-                if matches!(error, AttemptError::BlockedClient) && may_retry {
-                    batch.members.truncate(at);
-                    continue;
-                }
-                // Otherwise the first members could run again for each later one.
-                if !batch.members[at].is_simple(&self.locator) {
-                    batch.members.truncate(at + 1);
-                }
-            }
-            match error {
-                // A pipeline's members on these slots join the group commit there instead.
-                AttemptError::Conflict(slots) if may_retry && !is_group_commit => {
-                    self.gauges.conflict_retries.add(1);
-                    return Outcome::Failed(slots.into_iter().collect());
-                }
-                AttemptError::Conflict(_) | AttemptError::Time(_) | AttemptError::Lost
-                    if may_retry =>
-                {
-                    self.prepare_retry(&mut batch.earlier, error).await;
-                }
-                _ => return batch.outcome_of(&self.locator, error, failed_member, failed_slots),
-            }
+    async fn next_attempt(&mut self, _: &mut EarlierAttempts) -> ControlFlow<Infallible, Attempt> {
+        (self.libraries, self.failed_member) = (None, None);
+        call::set_deadline(Some(self.gives_up_at));
+        let locked = self.batch.locked.take();
+        let mut attempt = locked.unwrap_or_else(|| Attempt::new(self.coordinator.ids.next()));
+        attempt.commit_deadline = self.batch.deadline;
+        ControlFlow::Continue(attempt)
+    }
+
+    async fn execute(
+        &mut self,
+        attempt: &mut Attempt,
+        earlier: &EarlierAttempts,
+    ) -> Result<Executed, AttemptError> {
+        attempt.begin(earlier).await?;
+        self.run_members(attempt, earlier.may_guess()).await
+    }
+
+    fn conditions(&self, _: &EarlierAttempts) -> Conditions<'_, impl FnOnce() -> bool + Send> {
+        Conditions {
+            may_await_clock: false,
+            may_await_libraries: false,
+            libraries: self.libraries,
+            origins: &self.batch.origins,
+            vote_deadline: None,
+            writes: || self.batch.members.iter().any(|member| member.writes()),
         }
     }
 
-    async fn attempt_batch(
-        &self,
-        attempt: &mut Attempt,
-        batch: &mut Batch<'_>,
-        execution: &mut Execution,
-    ) -> Result<Executed, AttemptError> {
-        attempt.begin(&batch.earlier).await?;
-        let mut executed = execution.run(self, attempt, batch).await?;
-        let conditions = Conditions {
-            may_await_clock: false,
-            may_await_libraries: false,
-            libraries: execution.libraries,
-            origins: &batch.origins,
-            writes: || batch.members.iter().any(|member| member.writes()),
-        };
-        self.commit(attempt, &mut executed, conditions).await?;
-        Ok(executed)
+    fn on_failure(
+        &mut self,
+        attempt: &Attempt,
+        error: &AttemptError,
+        _: &mut EarlierAttempts,
+    ) -> Retry {
+        let has_time = task::now().moment < self.gives_up_at;
+        self.failed_slots.clone_from(&attempt.failed_slots);
+        match self.failed_member {
+            // The earlier members commit first, and may serve that blocked client.
+            Some(at @ 1..) if has_time && matches!(error, AttemptError::BlockedClient) => {
+                self.batch.members.truncate(at);
+                return Retry::AtOnce;
+            }
+            Some(at) if self.is_simple(at) => {
+                self.failed_slots.extend(attempt.pass.slots_with_changed_watch());
+            }
+            // Otherwise the first members could run again for each later one.
+            Some(at @ 1..) => self.batch.members.truncate(at + 1),
+            _ => {}
+        }
+        match error {
+            AttemptError::Conflict(_) if self.batch.contended_slots.is_empty() => Retry::Never,
+            AttemptError::Conflict(_) | AttemptError::Time(_) | AttemptError::Lost if has_time => {
+                Retry::AtOnce
+            }
+            _ => Retry::Never,
+        }
+    }
+}
+
+impl Attempts<'_, '_> {
+    fn is_simple(&self, member: usize) -> bool {
+        self.batch.members[member].is_simple(&self.coordinator.locator)
     }
 
-    async fn finish_batch(
-        &self,
-        attempt: Attempt,
-        batch: &Batch<'_>,
-        executed: Executed,
-    ) -> Outcome {
-        let replies = self.publish_and_finish(attempt, executed).await;
-        // The next batch would conflict with the intents unless it follows `Apply`.
-        wait::for_spawned_tasks().await;
-        let mut replies = match replies {
-            Ok(replies) => replies.into_iter(),
-            Err(error) => return Outcome::Unknown(error),
-        };
-        let reply = |it: &&Member| exec_reply(replies.by_ref().take(it.commands.len()));
-        Outcome::Committed(batch.members.iter().map(reply).collect())
+    /// The outcome after the last attempt has failed, possibly because of one member.
+    fn outcome_of(self, error: AttemptError) -> Outcome {
+        match (error, self.failed_member) {
+            // A pipeline's members on these slots join the group commit there instead.
+            (AttemptError::Conflict(slots), _) if self.batch.contended_slots.is_empty() => {
+                self.coordinator.gauges.conflict_retries.add(1);
+                Outcome::Failed(slots.into_iter().collect())
+            }
+            (error, Some(at)) if !self.is_simple(at) => {
+                Outcome::Rejected(at, own_error(error, &self.failed_slots))
+            }
+            _ if self.failed_slots.is_empty() => self.batch.failed(),
+            _ => Outcome::Failed(self.failed_slots),
+        }
     }
 }
 
 impl Batch<'_> {
-    /// The outcome after an error, which may be that of one member.
-    fn outcome_of(
-        &self,
-        locator: &Locator,
-        error: AttemptError,
-        member: Option<usize>,
-        failed_slots: BTreeSet<Slot>,
-    ) -> Outcome {
-        match member {
-            Some(at) if !self.members[at].is_simple(locator) => {
-                Outcome::Rejected(at, own_error(error, &failed_slots))
-            }
-            _ if !failed_slots.is_empty() => Outcome::Failed(failed_slots),
-            _ => self.failed(),
-        }
-    }
-
     /// The outcome with which all members run alone.
     pub(super) fn failed(&self) -> Outcome {
         Outcome::Failed(self.members.iter().flat_map(|it| it.slots()).collect())

@@ -5,6 +5,7 @@
 
 use piccolo_command::function::Catalog;
 use piccolo_schema::features::ORDERED_MESSAGES;
+use piccolo_schema::time::Moment;
 
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
@@ -26,6 +27,8 @@ pub(super) struct Conditions<'a, W> {
     pub(super) libraries: Option<u64>,
     /// The requests of other nodes that the attempt serves. Their senders can cancel them.
     pub(super) origins: &'a [PeerWrite],
+    /// Replaces the deadline of the attempt's steps, once it begins to commit.
+    pub(super) vote_deadline: Option<Moment>,
     /// Returns whether a pause of writes applies to the attempt.
     pub(super) writes: W,
 }
@@ -49,13 +52,10 @@ impl Coordinator {
         }
 
         // A function that was replaced meanwhile must not take effect.
-        if let Some(used) = conditions.libraries {
-            match self.library_version(conditions.may_await_libraries).await? {
-                Some(current) if current == used => {}
-                // Its sender can wait for a lease.
-                None if self.is_forwarded() => return Err(AttemptError::MustRunAlone),
-                _ => return Err(AttemptError::Lost),
-            }
+        if let Some(used) = conditions.libraries
+            && self.library_version(conditions.may_await_libraries).await? != Some(used)
+        {
+            return Err(AttemptError::Lost);
         }
 
         // The keys are still locked, so none can change before its TRACK arrives.
@@ -68,9 +68,8 @@ impl Coordinator {
         // checks and the commit.
         confirm_awaited(conditions.origins)?;
         self.confirm_permission(conditions.writes)?;
-        if self.is_forwarded() {
-            // Its commands have run in time, so the votes may take the rest of its sender's time.
-            call::set_deadline(attempt.commit_deadline);
+        if conditions.vote_deadline.is_some() {
+            call::set_deadline(conditions.vote_deadline);
         }
         attempt.commit().await
     }

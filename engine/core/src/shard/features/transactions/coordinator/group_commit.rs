@@ -10,7 +10,6 @@ use super::Coordinator;
 use super::attempt::{Attempt, AttemptError};
 use super::batch::{Batch, FIRST_PHASE_TIME_MAX, Outcome};
 use super::queues::{Queues, Submission, with_queues};
-use super::retries::EarlierAttempts;
 use crate::shard::clients::connection::Connections;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::transactions::member::{BATCH_BYTES_MAX, BATCH_MEMBERS_MAX};
@@ -67,7 +66,7 @@ impl Runner {
         let can_run = matches!(locked, Ok(_) | Err(AttemptError::Lost));
         let mut batch = Batch {
             members: submissions.iter().map(|it| &it.member).collect(),
-            earlier: EarlierAttempts { contended_slots: [slot].into(), ..Default::default() },
+            contended_slots: [slot].into(),
             deadline: submissions.iter().map(|it| it.deadline).min(),
             origins: submissions.iter().filter_map(|it| it.origin).collect(),
             locked: locked.ok(),
@@ -264,7 +263,7 @@ fn hot_slots(
     gives_way: bool,
 ) -> (Vec<Slot>, bool) {
     let is_used_by_all = |slot: &Slot| batch.used_slots.iter().all(|it| it.contains(slot));
-    let others = batch.earlier.contended_slots.iter().copied().filter(|slot| *slot != own);
+    let others = batch.contended_slots.iter().copied().filter(|slot| *slot != own);
     let slots: Vec<_> = others.filter(is_used_by_all).collect();
     let keeps_own = if slots.is_empty() { has_company } else { !gives_way };
     (slots, keeps_own)

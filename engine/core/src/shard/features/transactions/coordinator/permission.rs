@@ -140,7 +140,7 @@ impl Coordinator {
             })?;
             let program = Program { commands: commands.iter().collect(), ..*program };
             let earlier = EarlierAttempts::default();
-            if let Some(replies) = coordinator.make_attempts(&program, earlier).await? {
+            if let Some(replies) = coordinator.execute_if_permitted(&program, earlier).await? {
                 return Ok(replies);
             }
         }

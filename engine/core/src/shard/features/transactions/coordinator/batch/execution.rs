@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 
-use super::{BATCH_REPLY_BYTES_MAX, Batch};
+use super::{Attempts, BATCH_REPLY_BYTES_MAX};
 use crate::shard::features::transactions::coordinator::attempt::{Attempt, AttemptError};
 use crate::shard::features::transactions::coordinator::executed::Executed;
 use crate::shard::features::transactions::coordinator::passes::Passes;
@@ -16,47 +16,35 @@ use crate::shard::features::transactions::per_slot::PerSlot;
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::simulation::Path;
 
-/// The progress of one attempt of a batch.
-#[derive(Default)]
-pub(super) struct Execution {
-    /// The member whose own error has ended the attempt.
-    pub(super) failed_member: Option<usize>,
-    /// The version of the function libraries that members use.
-    pub(super) libraries: Option<u64>,
-}
-
-impl Execution {
-    /// Runs at least one member, and removes from `batch` those that have not run.
-    pub(super) async fn run(
+impl Attempts<'_, '_> {
+    /// Runs at least one member, and removes from the batch those that have not run.
+    pub(super) async fn run_members(
         &mut self,
-        coordinator: &Coordinator,
         attempt: &mut Attempt,
-        batch: &mut Batch<'_>,
+        guesses: bool,
     ) -> Result<Executed, AttemptError> {
+        let (coordinator, batch) = (self.coordinator, &mut *self.batch);
         batch.used_slots.clear();
         let simple = batch.members.iter().take_while(|it| it.is_simple(&coordinator.locator));
-        let guesses = batch.earlier.may_guess();
         let executed = if !guesses && let count @ 1.. = simple.count() {
             batch.members.truncate(count);
             batch.used_slots.extend(batch.members.iter().map(|it| it.slots().collect()));
             run_in_one_round(coordinator, attempt, &batch.members).await?
         } else {
-            self.run_in_passes(coordinator, attempt, batch, guesses).await?
+            self.run_in_passes(attempt, guesses).await?
         };
-        batch.written_slots = attempt.written_slots().collect();
-        batch.members.truncate(batch.used_slots.len());
+        self.batch.written_slots = attempt.written_slots().collect();
+        self.batch.members.truncate(self.batch.used_slots.len());
         Ok(executed)
     }
 
     async fn run_in_passes(
         &mut self,
-        coordinator: &Coordinator,
         attempt: &mut Attempt,
-        batch: &mut Batch<'_>,
         guesses: bool,
     ) -> Result<Executed, AttemptError> {
-        let prepared: Vec<_> =
-            batch.members.iter().map_while(|it| self.prepare(coordinator, it)).collect();
+        let (coordinator, members) = (self.coordinator, self.batch.members.clone());
+        let prepared: Vec<_> = members.into_iter().map_while(|it| self.prepare(it)).collect();
         let members = prepared.iter().map(|(own, it)| (own.as_deref().unwrap_or(coordinator), it));
         let members: Vec<_> = members.collect();
         if members.is_empty() {
@@ -83,7 +71,7 @@ impl Execution {
             executed.append(next);
             let used = std::mem::take(&mut attempt.used_slots);
             attempt.slots_without_waiters.extend(used.iter().filter(|it| *it.1).map(|it| it.0));
-            batch.used_slots.push(used.into_keys().collect());
+            self.batch.used_slots.push(used.into_keys().collect());
         }
         attempt.end_passes().await?;
         Ok(executed)
@@ -92,7 +80,6 @@ impl Execution {
     /// A member's program, and the coordinator for its scripts. `None` if it must run alone.
     fn prepare<'a>(
         &mut self,
-        of_batch: &Coordinator,
         member: &'a Member,
     ) -> Option<(Option<Box<Coordinator>>, Program<'a>)> {
         let program = Program::of(member);
@@ -100,9 +87,9 @@ impl Execution {
             return Some((None, program));
         }
         if program.calls_function() {
-            self.libraries.get_or_insert(of_batch.leased_library_version()?);
+            self.libraries.get_or_insert(self.coordinator.leased_library_version()?);
         }
-        Some((Some(Coordinator::for_member(member, of_batch.resp3)?.into()), program))
+        Some((Some(Coordinator::for_member(member, self.coordinator.resp3)?.into()), program))
     }
 }
 
