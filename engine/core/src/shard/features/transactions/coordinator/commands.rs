@@ -5,22 +5,19 @@
 //! such as `LPOP key 0`. A read would count as a hit or miss, and could send a `keymiss` event.
 
 mod deferred;
+mod scripts;
 mod sets;
 mod sort;
 mod strings;
 mod sweeps;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use piccolo_command::blocking::{Blocking, encode_with_keys};
 use piccolo_command::combine::gathering;
 use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan, MultiSet};
 use piccolo_command::databases::CROSS_SLOT_ERROR;
-use piccolo_command::script::repetition::Certainty;
-use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
-use piccolo_command::spec::Flags;
-use piccolo_command::{Command, MEMBER_TOO_OLD_ERROR, Merge, Place};
+use piccolo_command::{Command, MEMBER_TOO_OLD_ERROR, Merge};
 use piccolo_resp::{Args, Reply, number, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::features::SUPPORTED;
@@ -29,16 +26,12 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::collection::{Kind, OwnedCollection};
 
-use super::attempt::guesses::ScriptKeys;
-use super::attempt::pass::{Mode, Pass};
 use super::attempt::{Attempt, AttemptError};
-use super::executed::Executed;
 use super::values::{Lookup, MESSAGE_BYTES, NEW_KEY, Pages, Value, Values};
 use super::{Coordinator, values};
 use crate::shard::features::keyspace::cross_slot::pop_task;
 use crate::shard::features::keyspace::gather::{self, can_page};
 use crate::shard::features::keyspace::split::Split;
-use crate::shard::features::pubsub::counting::count_subscribers;
 use crate::shard::features::transactions::command_plan::{
     CallPlan, PagedPlan, TaskPlan, plan_call,
 };
@@ -49,25 +42,9 @@ use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error
 use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::protocol::{error_reply, write_reply};
 use crate::shard::runtime::task::{Event, OnDisconnect, Progress, Task};
-use crate::shard::runtime::task_runner::{with_clients, with_shard};
+use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{task, wait};
-use crate::shard::slots::subscriber_lookups::NOT_COUNTED_ERROR;
-use crate::simulation::{Path, Threshold};
-use deferred::DeferredCalls;
-
-/// How long a script may hold locks. Its CPU time has a limit of its own.
-const SCRIPT_DURATION_MAX: Duration = Duration::from_mins(1);
-const SCRIPT_DURATION_ERROR: &str = "LIMIT Script aborted: with keys in several slots it may take \
-    at most 60 s. Nothing was changed.";
-/// SCRIPT KILL spares younger scripts, of which any number may be suspended.
-const KILLABLE_AFTER: Duration = Duration::from_secs(1);
-
-/// The most CPU time of a run that may be repeated, and what each call adds to that.
-const REPEATED_TIME_MAX: Duration = Duration::from_millis(100);
-const REPEATED_TIME_PER_CALL: Duration = Duration::from_micros(50);
-
-/// After this many calls, it is worth finding out which replies a script ignores.
-const CALLS_BEFORE_DEFERRING: Threshold = Threshold { normal: 16, low: 1 };
+use crate::simulation::Path;
 
 /// The most keys whose existence one step checks. It fits in a frame, however long they are.
 const PROBED_KEYS_MAX: usize = 256;
@@ -86,101 +63,6 @@ pub(super) struct Call<'c> {
 }
 
 impl Call<'_> {
-    /// Runs EVAL, and adds what it publishes and reads to `executed`.
-    pub(super) async fn run_script(&mut self, executed: &mut Executed) -> Outcome {
-        let Self { coordinator, command, ref args, database, format, .. } = *self;
-        let mut script =
-            match CrossSlotScript::new(&coordinator.scripts, command, args, database, format.resp3)
-            {
-                Ok(script) => script,
-                Err(text) => return Ok(error_reply(&text)),
-            };
-        let keys = ScriptKeys::new(coordinator.hasher, coordinator.scripts.user_name(), args);
-        let credit = with_clients(|clients, _, _| clients.guesses.credit_of(&keys));
-        self.attempt.pass.begin_script(keys, credit);
-        let outcome = self.continue_script(&mut script, executed).await;
-        self.attempt.pass.end_script();
-        script.recycle();
-        self.attempt.ignores_memory = false;
-        outcome
-    }
-
-    /// Runs a script to its end, executing each command that it calls as part of the attempt.
-    async fn continue_script(
-        &mut self,
-        script: &mut CrossSlotScript,
-        executed: &mut Executed,
-    ) -> Outcome {
-        let coordinator = self.coordinator;
-        task::drop_answers();
-        let (started_at, mut reply) = (task::now().moment, None::<Vec<u8>>);
-        let (mut deferred, mut call_count, mut sweep_count) = (DeferredCalls::default(), 0, 0);
-        loop {
-            // The script gets the reply to its last call, and runs until its next one.
-            let ScriptCall { command, args, database, resp3, ignores_memory } =
-                match resume(&mut self.attempt.pass, script, reply.as_deref(), call_count)? {
-                    ScriptProgress::Called(call) => call,
-                    ScriptProgress::Aborted(error) => return Err(Failure::of_command(error).into()),
-                    ScriptProgress::Finished(reply, published) => {
-                        deferred.send(self.attempt).await?;
-                        executed.messages.extend(published);
-                        return Ok(reply);
-                    }
-                };
-            match task::now().moment.since(started_at) {
-                duration if duration > SCRIPT_DURATION_MAX => break,
-                duration if duration > KILLABLE_AFTER => script.allow_kill(),
-                _ => {}
-            }
-            if command.messaging().is_some() {
-                // A count of subscribers cannot be guessed, and must not follow a wrong guess.
-                if !self.attempt.pass.is_exact {
-                    return Err(AttemptError::Interrupted);
-                }
-                self.attempt.pass.stop_guessing();
-                self.attempt.begin_round().await?;
-                if !count_subscribers(script.subscribers_to_look_up()).await {
-                    let cause = Cause::Refused(Reason::Unreachable);
-                    return Err(Failure { cause, reply: NOT_COUNTED_ERROR.into() }.into());
-                }
-                reply = None;
-                continue;
-            }
-            let (args, format) = (args.args(), ReplyFormat { resp3, is_for_script: true });
-            if coordinator.tracks_reads && command.flags.contains(Flags::READONLY) {
-                let keys = command.keys(&args).map(|index| (database, args.get(index).to_vec()));
-                executed.read_keys.extend(keys);
-            }
-
-            // A call that cannot fail, and whose reply the script ignores, waits to share a round
-            // with others. Any other call must follow those, since it may read their keys.
-            let attempt = &mut *self.attempt;
-            call_count += 1;
-            let is_deferrable = call_count > CALLS_BEFORE_DEFERRING.get()
-                && ignores_memory
-                && deferred::cannot_fail(command, &args)
-                && script.ignores_replies_of(command, &self.args);
-            attempt.pass.set_deferrable(is_deferrable);
-            if is_deferrable && attempt.pass.mode() != Mode::Guesses {
-                if deferred.add(coordinator.locator.slot(database, args.get(1)), database, &args) {
-                    deferred.send(attempt).await?;
-                }
-                reply = Some(b":0\r\n".into());
-                continue;
-            }
-            deferred.send(attempt).await?;
-            attempt.ignores_memory = ignores_memory;
-            let mut call = Call { coordinator, attempt, command, args, database, format };
-            reply = Some(if let Place::Sweep(sweep) = command.place {
-                sweep_count += 1;
-                call.sweep_once(sweep, sweep_count).await?
-            } else {
-                call.run().await?
-            });
-        }
-        Err(Cause::Command.with(SCRIPT_DURATION_ERROR).into())
-    }
-
     /// Runs a command on all slots, unless the member's last run has done so at the same point.
     async fn sweep_once(&mut self, sweep: piccolo_command::Sweep, number: usize) -> Outcome {
         let mut command = encode_command(&self.args.iter().collect::<Vec<_>>());
@@ -635,30 +517,6 @@ impl Call<'_> {
     fn request(&self, slot: Slot, body: Vec<u8>) -> SlotRequest<'static> {
         SlotRequest::command(slot, self.database, false, body.into())
     }
-}
-
-/// Continues a script after `call_count` calls. One that is too slow to repeat, or does what cannot
-/// be repeated, gets no more guesses.
-fn resume(
-    pass: &mut Pass,
-    script: &mut CrossSlotScript,
-    reply: Option<&[u8]>,
-    call_count: usize,
-) -> Result<ScriptProgress, AttemptError> {
-    let (certainty, member) = (pass.certainty(), pass.member());
-    let progress = with_shard(|shard| {
-        let (repetition, now) = (&mut member.repetition, task::now().wall);
-        shard.connections.lend(shard.env, |_| script.resume_as(certainty, repetition, reply, now))
-    });
-    let time_max = REPEATED_TIME_MAX + REPEATED_TIME_PER_CALL * call_count as u32;
-    let is_slow = member.repetition.duration > time_max
-        && matches!(progress, Some(ScriptProgress::Called(_)));
-    if certainty == Certainty::Exact && (is_slow || progress.is_none()) {
-        member.mode = Mode::Waits;
-    }
-    progress
-        .filter(|_| !is_slow || certainty != Certainty::Guessed)
-        .ok_or(AttemptError::Interrupted)
 }
 
 fn count_reply(count: usize) -> Vec<u8> {
