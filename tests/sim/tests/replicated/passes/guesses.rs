@@ -344,3 +344,36 @@ fn the_memory_of_lua_includes_scripts_across_slots() {
     let [lua, all] = ["used_memory_lua:", "used_memory_vm_total:"].map(|it| sum(&lines, it));
     assert!(lua > 0 && lua == all, "{lua} of {all}");
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn no_blocked_client_pops_between_a_transfer_and_the_later_calls() {
+    let source = "local before = redis.call('RPUSH', KEYS[1], 'job') \
+        redis.call('SET', 'a', before) redis.call('RENAME', 'a', 'b') \
+        return redis.call('LLEN', KEYS[1]) - before";
+    let mut cluster = Cluster::deployed(NODES, 1);
+    let [clients, workers] = [CLIENTS; 2].map(|count| cluster.connect(count));
+    for worker in &workers {
+        cluster.send(*worker, &["BLPOP queue 0".to_owned()]);
+    }
+    cluster.world.run(PAUSE);
+    let growths = cluster.call_all(&clients, &eval(source, "2 queue a"));
+    assert_eq!(growths, vec![Value::Integer(0); CLIENTS]);
+    cluster.world.run(PAUSE);
+    assert_eq!(workers.iter().flat_map(|it| cluster.take_replies(*it)).count(), CLIENTS);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_script_that_differs_in_each_run_commits_only_its_last_run() {
+    // The address of a table differs between runs.
+    let source = "local id = tostring({}) \
+        redis.call('SET', 'a', id) redis.call('RENAME', 'a', 'b') \
+        for _, key in ipairs(KEYS) do redis.call('SET', key, id .. redis.call('INCR', 'n')) end \
+        return redis.call('GET', 'b') == id and redis.call('GETDEL', 'n')";
+    let mut cluster = Cluster::deployed(NODES, 1);
+    for client in cluster.connect(NODES) {
+        let reply = cluster.call(client, &eval(source, "3 c d e"));
+        assert_eq!(numbers(&Value::Array(vec![reply])), [3]);
+    }
+}

@@ -195,3 +195,36 @@ fn a_script_changes_many_keys_in_few_rounds_and_their_clients_get_no_error() {
         assert_eq!(numbers(&values), vec![value; key_count]);
     }
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_loop_of_pops_and_a_loop_after_a_transfer_take_few_rounds() {
+    const ELEMENTS: usize = 300;
+    let work = "redis.call('HSET', 'job:' .. id, 'state', 'new') n = n + 1";
+    let shapes = [
+        format!(
+            "while true do local id = redis.call('LPOP', 'list') \
+             if not id then break end {work} end"
+        ),
+        "while redis.call('RPOPLPUSH', 'list', 'other') do n = n + 1 end".to_owned(),
+        format!(
+            "redis.call('RENAME', 'list', 'other') \
+             for _, id in ipairs(redis.call('LRANGE', 'other', 0, -1)) do {work} end"
+        ),
+    ];
+    let mut cluster = Cluster::deployed(4, 1);
+    let clients = cluster.connect(2);
+    let elements: String = (0..ELEMENTS).map(|id| id.to_string() + " ").collect();
+    for shape in shapes {
+        // The second call starts with what the first has learned.
+        for client in clients.iter().flat_map(|client| [*client; 2]) {
+            cluster.call_pipeline(client, &["DEL other".into(), format!("RPUSH list {elements}")]);
+            let before = cluster.rounds();
+            let reply = cluster.call(client, &eval(&format!("local n = 0 {shape} return n"), "0"));
+            cluster.world.run(PAUSE);
+            assert_eq!(reply, Value::Integer(ELEMENTS as i64));
+            let rounds = cluster.rounds() - before;
+            assert!(rounds <= 30, "{rounds} rounds for {shape}");
+        }
+    }
+}

@@ -3,6 +3,7 @@
 mod budget;
 mod commit;
 pub(crate) mod guesses;
+mod history;
 mod members;
 mod pages;
 mod parallel_commit;
@@ -117,6 +118,30 @@ fn count_round() {
     with_shard(|shard| shard.env.context.own_shared_counters().transactions.rounds.add(1));
 }
 
+/// How the slots run the requests of one [`Attempt::run`].
+#[derive(Clone, Copy)]
+pub(super) struct RunOptions {
+    pub(super) mode: RunMode,
+    pub(super) format: ReplyFormat,
+    /// They run even if memory is full, as the calls of a script that has written do.
+    pub(super) ignores_memory: bool,
+}
+
+impl RunOptions {
+    /// For replies that no client or script gets.
+    pub(super) const INTERNAL: Self = Self::for_client(false);
+
+    pub(super) const fn for_client(resp3: bool) -> Self {
+        let format = ReplyFormat { resp3, is_for_script: false };
+        Self { mode: RunMode::Keep, format, ignores_memory: false }
+    }
+
+    pub(super) const fn for_script(resp3: bool, ignores_memory: bool) -> Self {
+        let format = ReplyFormat { resp3, is_for_script: true };
+        Self { mode: RunMode::Keep, format, ignores_memory }
+    }
+}
+
 /// What the coordinator knows of a slot in which it may hold locks.
 #[derive(Debug, Default)]
 struct Participant {
@@ -142,8 +167,6 @@ pub(super) struct Attempt {
     round_count: usize,
     /// How many calls and `Run` steps it has had since it last waited for a turn.
     steps_in_turn: usize,
-    /// Its next commands run even if memory is full.
-    pub(super) ignores_memory: bool,
     /// It has written a large value, whose pages must not make its later commands fail.
     has_hidden_key: bool,
     /// `None` if each slot uses its own clock.
@@ -234,24 +257,23 @@ impl Attempt {
     pub(super) async fn run(
         &mut self,
         requests: Vec<SlotRequest<'_>>,
-        mode: RunMode,
-        format: ReplyFormat,
+        mut options: RunOptions,
     ) -> Result<Vec<Vec<u8>>, AttemptError> {
         debug_assert_eq!(self.staging, Staging::NotTried, "no command runs after the first vote");
-        match mode {
-            _ if self.pass.mode() == Mode::Steps => {}
-            RunMode::Keep if self.can_call(&requests) => return self.call(requests, format).await,
-            RunMode::Unlocked => self.make_exact().await?,
-            RunMode::Keep | RunMode::DryRun => self.switch_to_steps().await?,
+        options.ignores_memory |= self.has_hidden_key;
+        if self.pass.mode() != Mode::Steps {
+            if options.mode == RunMode::Keep && self.can_call(&requests) {
+                return self.call(requests, options).await;
+            }
+            self.switch_to_steps().await?;
         }
-        self.run_steps(requests, mode, format).await
+        self.run_steps(requests, options).await
     }
 
     async fn run_steps(
         &mut self,
         requests: Vec<SlotRequest<'_>>,
-        mode: RunMode,
-        format: ReplyFormat,
+        RunOptions { mode, format, ignores_memory }: RunOptions,
     ) -> Result<Vec<Vec<u8>>, AttemptError> {
         self.begin_round().await?;
         if !requests.is_empty() {
@@ -277,8 +299,7 @@ impl Attempt {
             let condition =
                 if follows_member { Condition::NoBlockedClient } else { Condition::Always };
             let commands = Commands { kind, format, body: &body, condition };
-            let (id, ignores_memory) = (self.id, self.ignores_memory || self.has_hidden_key);
-            let run = Run { id, number, mode, ignores_memory, time, commands };
+            let run = Run { id: self.id, number, mode, ignores_memory, time, commands };
             steps.push(Step::Run(run).to(slot, database));
         }
         self.steps_in_turn += steps.len();
@@ -325,9 +346,9 @@ impl Attempt {
     pub(super) async fn write_all(
         &mut self,
         requests: Vec<SlotRequest<'_>>,
-        format: ReplyFormat,
+        options: RunOptions,
     ) -> Result<(), AttemptError> {
-        let replies = self.run(requests, RunMode::Keep, format).await?;
+        let replies = self.run(requests, options).await?;
         let error = replies.into_iter().find(|reply| is_error(reply));
         error.map_or(Ok(()), |error| Err(Failure::of_command(error).into()))
     }

@@ -26,6 +26,7 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::collection::{Kind, OwnedCollection};
 
+use super::attempt::RunOptions;
 use super::attempt::{Attempt, AttemptError};
 use super::values::{Lookup, MESSAGE_BYTES, NEW_KEY, Pages, Value, Values};
 use super::{Coordinator, values};
@@ -39,7 +40,7 @@ use crate::shard::features::transactions::leader::hidden_keys::EXCESS_VALUE_BYTE
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult, into_reply};
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
-use crate::shard::protocol::step::{ReplyFormat, RunMode};
+use crate::shard::protocol::step::RunMode;
 use crate::shard::protocol::{error_reply, write_reply};
 use crate::shard::runtime::task::{Event, OnDisconnect, Progress, Task};
 use crate::shard::runtime::task_runner::with_shard;
@@ -59,27 +60,11 @@ pub(super) struct Call<'c> {
     pub(super) command: &'static Command,
     pub(super) args: Args<'c>,
     pub(super) database: Database,
-    pub(super) format: ReplyFormat,
+    pub(super) options: RunOptions,
 }
 
 impl Call<'_> {
-    /// Runs a command on all slots, unless the member's last run has done so at the same point.
-    async fn sweep_once(&mut self, sweep: piccolo_command::Sweep, number: usize) -> Outcome {
-        let mut command = encode_command(&self.args.iter().collect::<Vec<_>>());
-        command.extend([self.database.number(), self.format.resp3.into()]);
-        let recalled = self.attempt.pass.recall_listing(&command);
-        let is_new = recalled.is_none();
-        let reply = if let Some(reply) = recalled {
-            reply
-        } else {
-            self.attempt.make_exact().await?;
-            self.sweep(sweep, number).await?
-        };
-        self.attempt.pass.add_listing(command, &reply, is_new);
-        Ok(reply)
-    }
-
-    /// Runs any other command.
+    /// Runs a command of a MULTI or a script.
     pub(super) async fn run(&mut self) -> Outcome {
         self.run_as(self.plan(false)).await
     }
@@ -103,7 +88,7 @@ impl Call<'_> {
                 let request = self.request(slot, encode_command(&words));
                 Ok(self.run_all(vec![request]).await?.swap_remove(0))
             }
-            CallPlan::Task(TaskPlan::Sweep(sweep)) => self.sweep_once(sweep, 0).await,
+            CallPlan::Task(TaskPlan::Sweep(sweep)) => self.sweep(sweep, 0).await,
             CallPlan::Task(TaskPlan::Split(merge)) => self.run_split(command, merge).await,
             CallPlan::Task(TaskPlan::Gather) => self.gather().await,
             CallPlan::Task(TaskPlan::KeyByKey) => self.pop_key_by_key().await,
@@ -134,7 +119,7 @@ impl Call<'_> {
     async fn pop_key_by_key(&mut self) -> Outcome {
         let Self { coordinator, command, args, database, .. } = *self;
         let task = pop_task(command, coordinator.locator.clone(), database, &args);
-        self.run_task(task, RunMode::Keep).await.map(into_reply)
+        self.run_task(task).await.map(into_reply)
     }
 
     /// Gathers a command's sources in one slot, or else reads them in pages.
@@ -144,7 +129,7 @@ impl Call<'_> {
         let task = Task::new(OnDisconnect::Continue, async move {
             gather::run(command, &locator, database, kept.args()).await
         });
-        match self.run_task(task, RunMode::Keep).await? {
+        match self.run_task(task).await? {
             Err(Failure { cause: Cause::Refused(Reason::NeedsPages), .. }) if can_page() => {
                 self.combine_in_pages(PagedPlan::of(command, &args), Lookup::Uncounted).await
             }
@@ -194,15 +179,11 @@ impl Call<'_> {
     }
 
     /// Runs a task whose requests become steps of the attempt.
-    async fn run_task(
-        &mut self,
-        mut task: Task,
-        mode: RunMode,
-    ) -> Result<ReplyResult, AttemptError> {
+    async fn run_task(&mut self, mut task: Task) -> Result<ReplyResult, AttemptError> {
         let mut events = Vec::new();
         loop {
             let Progress { requests, reply, .. } =
-                task.resume(events, task::now(), self.format.resp3);
+                task.resume(events, task::now(), self.options.format.resp3);
             if let Some(result) = reply {
                 return Ok(result);
             }
@@ -211,7 +192,7 @@ impl Call<'_> {
                 vec![Event::Turn]
             } else {
                 let parts: Vec<u32> = requests.iter().map(|request| request.task_part_id).collect();
-                let replies = self.attempt.run(requests, mode, self.format).await?;
+                let replies = self.attempt.run(requests, self.options).await?;
                 let event = |(part, reply)| Event::Answer(part, Cause::Command.result(reply));
                 parts.into_iter().zip(replies).map(event).collect()
             };
@@ -224,7 +205,7 @@ impl Call<'_> {
         let locator = self.coordinator.locator.clone();
         let split =
             Split::new(command, merge, locator, self.database, &self.args, &lender, bytes_max);
-        self.run_task(split.into_task(), RunMode::Keep).await.map(into_reply)
+        self.run_task(split.into_task()).await.map(into_reply)
     }
 
     /// Runs RENAME across slots; without `replaces`, RENAMENX.
@@ -394,7 +375,7 @@ impl Call<'_> {
             };
             by_slot.iter().map(request).collect::<Vec<_>>()
         };
-        let answers = self.attempt.run(requests(self), RunMode::DryRun, self.format).await?;
+        let answers = self.attempt.run(requests(self), self.options_for(RunMode::DryRun)).await?;
         let mut errors: BTreeMap<Slot, Vec<u8>> =
             by_slot.keys().copied().zip(answers).filter(|(_, answer)| is_error(answer)).collect();
         let first_error =
@@ -429,7 +410,7 @@ impl Call<'_> {
 
     /// Runs XREAD or XREADGROUP in each slot without blocking, and merges the replies.
     async fn read_streams(&mut self) -> Outcome {
-        let Self { command, args, format, .. } = *self;
+        let Self { command, args, options, .. } = *self;
         let Some(Blocking { keys, .. }) = Blocking::parse(command, &args) else {
             return Ok(self.run_on_copies(&mut self.empty_copies()));
         };
@@ -443,7 +424,7 @@ impl Call<'_> {
             by_slot.iter().map(request).collect::<Vec<_>>()
         };
         let mode = if command.is_write() { RunMode::DryRun } else { RunMode::Keep };
-        let mut answers = self.attempt.run(requests(self), mode, format).await?;
+        let mut answers = self.attempt.run(requests(self), self.options_for(mode)).await?;
         let errors = by_slot.values().zip(&answers).filter(|(_, answer)| is_error(answer));
         if let Some((_, error)) = errors.min_by_key(|(keys, _)| keys[0]) {
             return Ok(error.clone());
@@ -452,7 +433,7 @@ impl Call<'_> {
             answers = self.run_all(requests(self)).await?;
         }
         let names: Vec<&[u8]> = keys.map(|index| args.get(index)).collect();
-        merge_streams(&answers, &names, format.resp3).ok_or(AttemptError::Lost)
+        merge_streams(&answers, &names, options.format.resp3).ok_or(AttemptError::Lost)
     }
 
     /// An empty scratch keyspace, for local copies of keys from several slots.
@@ -463,7 +444,7 @@ impl Call<'_> {
     /// Runs this command locally on copied keys, and returns its reply. No slot is changed.
     fn run_on_copies(&self, copies: &mut Copies) -> Vec<u8> {
         let mut bytes = Vec::new();
-        copies.run(self.command, &self.args, &mut self.format.writer(&mut bytes));
+        copies.run(self.command, &self.args, &mut self.options.format.writer(&mut bytes));
         bytes
     }
 
@@ -476,8 +457,12 @@ impl Call<'_> {
         Some(self.run_on_copies(&mut copies)).filter(|reply| is_error(reply))
     }
 
+    fn options_for(&self, mode: RunMode) -> RunOptions {
+        RunOptions { mode, ..self.options }
+    }
+
     fn values(&mut self) -> Values<'_> {
-        Values::new(self.coordinator, self.attempt, self.database, self.format)
+        Values::new(self.coordinator, self.attempt, self.database, self.options)
     }
 
     /// Runs a command whose first argument is its only key.
@@ -490,11 +475,11 @@ impl Call<'_> {
         &mut self,
         requests: Vec<SlotRequest<'_>>,
     ) -> Result<Vec<Vec<u8>>, AttemptError> {
-        self.attempt.run(requests, RunMode::Keep, self.format).await
+        self.attempt.run(requests, self.options).await
     }
 
     async fn write_all(&mut self, requests: Vec<SlotRequest<'_>>) -> Result<(), AttemptError> {
-        self.attempt.write_all(requests, self.format).await
+        self.attempt.write_all(requests, self.options).await
     }
 
     /// The request for a command, in the slot of its first argument.

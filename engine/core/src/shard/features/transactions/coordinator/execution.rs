@@ -3,6 +3,7 @@
 use piccolo_command::Place;
 use piccolo_schema::lender::Lender;
 
+use super::attempt::RunOptions;
 use super::attempt::{Attempt, AttemptError};
 use super::commands::Call;
 use super::executed::Executed;
@@ -13,7 +14,7 @@ use super::{
 use crate::shard::features::transactions::per_slot::PerSlot;
 use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::protocol::failure::{Cause, Failure};
-use crate::shard::protocol::step::{ReplyFormat, RunMode, StepAnswer};
+use crate::shard::protocol::step::StepAnswer;
 
 impl Coordinator {
     /// Executes the program, on `copies` of its keys unless they are too large.
@@ -42,7 +43,7 @@ impl Coordinator {
     ) -> Result<Executed, AttemptError> {
         let mut executed = Executed::default();
         let (mut rest, mut watched) = (&program.commands[..], program.watched);
-        let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
+        let options = RunOptions::for_client(self.resp3);
         loop {
             let round;
             (round, rest) = rest.split_at(
@@ -52,7 +53,7 @@ impl Coordinator {
             );
             let simple: Vec<_> = round.iter().copied().filter(|it| !is_publish(it)).collect();
             let per_slot = PerSlot::new(std::mem::take(&mut watched), &simple);
-            let answers = attempt.run(per_slot.requests(), RunMode::Keep, format).await?;
+            let answers = attempt.run(per_slot.requests(), options).await?;
             let replies = per_slot.replies(&answers).map_err(Failure::of_transaction)?;
             executed.add_round(round, replies);
             if executed.reply_bytes > self.reply_bytes_max {
@@ -74,14 +75,14 @@ impl Coordinator {
         queued: &QueuedCommand,
         executed: &mut Executed,
     ) -> Result<Vec<u8>, AttemptError> {
-        let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
+        let options = RunOptions::for_client(self.resp3);
         // A script that is alone has been tried there already.
         if let Some(slot) = only_slot(&self.locator, queued).filter(|_| program.has_several_parts())
         {
             // The slot must not run a script twice.
             attempt.switch_to_steps().await?;
             let request = command_request(queued, slot);
-            let reply = attempt.run(vec![request], RunMode::Keep, format).await?.swap_remove(0);
+            let reply = attempt.run(vec![request], options).await?.swap_remove(0);
             if StepAnswer::in_place_of(&reply).is_none() {
                 return Ok(reply);
             }
@@ -89,9 +90,9 @@ impl Coordinator {
         let (command, database) = (queued.command, queued.database);
         let args = queued.with_args(|args| args.owned(&Lender::default()));
         let mut call =
-            Call { coordinator: self, attempt, command, args: args.args(), database, format };
+            Call { coordinator: self, attempt, command, args: args.args(), database, options };
         match command.place {
-            Place::Script(_) => call.run_script(executed).await,
+            Place::Script(_) => call.run_script(executed, !program.has_several_parts()).await,
             _ if !program.is_exec => call.run_as(call.plan(true)).await,
             _ => call.run().await,
         }

@@ -10,9 +10,10 @@ use piccolo_schema::database::Database;
 use piccolo_schema::locator::Locator;
 use piccolo_store::keyspace::KeyEvent;
 
+use super::attempt::RunOptions;
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
-use super::values::{self, FORMAT};
+use super::values;
 use super::{Coordinator, REPLIES_TOO_LONG_ERROR};
 use crate::shard::features::transactions::queue::QueuedCommand;
 use crate::shard::protocol::failure::Cause;
@@ -112,7 +113,7 @@ impl<'a> Plan<'a> {
         }
         let Some(events) = copies.take_events() else { return Ok(None) };
         writes.extend(self.requests_to_report(&coordinator.locator, &events));
-        attempt.write_all(writes, FORMAT).await?;
+        attempt.write_all(writes, RunOptions::INTERNAL).await?;
         Ok(Some(executed))
     }
 

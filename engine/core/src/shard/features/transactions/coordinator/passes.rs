@@ -88,16 +88,21 @@ impl<'a> Passes<'a> {
             if attempt.pass.is_exact && !self.is_interrupted(first) {
                 return self.confirm(attempt).map(Some);
             }
+
+            // After too many rounds, a member is left to the next batch, or else stops guessing.
+            let may_leave = first > 0 && !attempt.pass.member().history.has_final_calls();
             let is_late = self.round_count >= ROUNDS_MIN && task::now().moment >= self.ends_at;
-            if self.round_count >= ROUNDS_MAX.get() || is_late && first > 0 {
+            if self.round_count >= ROUNDS_MAX.get() || is_late && may_leave {
                 Path::LastRound.count();
-                if first > 0 {
+                if may_leave {
                     break;
                 }
                 attempt.pass.stop_guessing();
                 attempt.pass.member().budget.forfeit();
-                attempt.pass.end = 1;
+                attempt.pass.end = first + 1;
             }
+
+            // The later members run too, so that all their calls share the round.
             let before = std::mem::replace(&mut needed_count, attempt.pass.member().needed_count);
             let is_growing =
                 attempt.pass.is_cut_short && needed_count >= before * 3 / 2 + GROWTH_CALLS_MIN;
@@ -111,6 +116,11 @@ impl<'a> Passes<'a> {
             attempt.pass.rewind();
             self.round_count += usize::from(!is_growing);
             self.members[0].0.gauges.passes.add(1);
+        }
+        if attempt.pass.members.get(first).is_some_and(|run| run.history.has_final_calls()) {
+            // A blocked client must precede it, but its calls cannot be rolled back alone.
+            self.failed_member = Some(first);
+            return Err(AttemptError::BlockedClient);
         }
         Ok(None)
     }

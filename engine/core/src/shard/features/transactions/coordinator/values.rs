@@ -18,21 +18,18 @@ use piccolo_store::KeyHasher;
 use piccolo_store::collection::{Editor, OwnedCollection, PACKED_BYTES_MAX};
 
 use super::Coordinator;
+use super::attempt::RunOptions;
 use super::attempt::{Attempt, AttemptError};
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, Failure, Reason};
 use crate::shard::protocol::internal::{self, Internal};
 use crate::shard::protocol::slot_request::is_error;
-use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{task, wait};
 use crate::simulation::Threshold;
 pub(super) use part::Value;
 pub(super) use reads::{Lookup, Pages, pack_names};
 pub(super) use writes::{NEW_KEY, STRING_SET};
-
-/// For replies that no client or script gets.
-pub(super) const FORMAT: ReplyFormat = ReplyFormat { resp3: false, is_for_script: false };
 
 /// Each slot may answer with as much as all of them together may transfer.
 const SLOTS_AT_ONCE: usize = 32;
@@ -59,7 +56,7 @@ pub(super) struct Values<'a> {
     database: Database,
     /// The database of all writes, which only COPY can choose.
     pub(super) destination_database: Database,
-    format: ReplyFormat,
+    options: RunOptions,
     /// A full node refuses the next page that is written.
     pub(super) needs_memory: bool,
     /// The bytes processed since it last waited for a turn.
@@ -73,14 +70,14 @@ impl<'a> Values<'a> {
         coordinator: &'a Coordinator,
         attempt: &'a mut Attempt,
         database: Database,
-        format: ReplyFormat,
+        options: RunOptions,
     ) -> Self {
         Self {
             coordinator,
             attempt,
             database,
             destination_database: database,
-            format,
+            options,
             needs_memory: true,
             turn_bytes: 0,
             held_bytes: 0,
@@ -157,7 +154,7 @@ pub(super) async fn fetch<'k>(
                 .to(locator.slot(database, keys[0]), database)
         };
         let answers =
-            attempt.run(groups.iter().map(request).collect(), RunMode::Keep, FORMAT).await?;
+            attempt.run(groups.iter().map(request).collect(), RunOptions::INTERNAL).await?;
         for (keys, answer) in groups.iter().zip(answers) {
             if is_error(&answer) {
                 return Err(Failure::of_command(answer).into());

@@ -8,18 +8,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_command::script::ScriptCall;
 use piccolo_command::script::repetition::{Certainty, Repetition};
 use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 
 use super::budget::{self, Budget, Cost, NeededCall, Route};
 use super::guesses::{CallSite, ScriptId, ScriptKeys};
+use super::history::History;
 use super::slot_calls::{Call, SharedReply, SlotCalls, UnsentCall};
+use crate::simulation::Path;
 
 /// The most bytes of the calls and replies that a pass remembers.
-const BYTES_MAX: usize = 32 << 20;
+pub(super) const BYTES_MAX: usize = 32 << 20;
 /// What a call counts in addition to its bytes.
-const CALL_OVERHEAD_BYTES: usize = 128;
+pub(super) const CALL_OVERHEAD_BYTES: usize = 128;
 /// A guess looks so many calls back for the previous turn of a loop.
 const LOOP_CALLS_MAX: usize = 16;
 
@@ -49,15 +52,6 @@ struct MadeCall {
     prepaid_reply_bytes: Option<usize>,
 }
 
-/// A command such as KEYS, which is sent only in an exact pass.
-#[derive(Debug)]
-struct Listing {
-    /// The number of calls before it.
-    position: usize,
-    command: Vec<u8>,
-    reply: Vec<u8>,
-}
-
 /// A member's last run.
 #[derive(Debug, Default)]
 pub(crate) struct MemberRun {
@@ -75,7 +69,7 @@ pub(crate) struct MemberRun {
     calls: Vec<MadeCall>,
     /// So many calls have added to its budget.
     pub(crate) needed_count: usize,
-    listings: Vec<Listing>,
+    pub(crate) history: History,
 }
 
 /// The state of the member that is running.
@@ -83,7 +77,6 @@ pub(crate) struct MemberRun {
 struct Running {
     /// The rest of its previous run, as long as it repeats that.
     calls: VecDeque<MadeCall>,
-    listings: VecDeque<Listing>,
     /// From then on, the replies to that rest.
     replies: BTreeMap<Arc<Call>, VecDeque<SharedReply>>,
     script: Option<ScriptKeys>,
@@ -164,14 +157,11 @@ impl Pass {
 
     pub(crate) fn begin_run(&mut self, member: usize) {
         self.current = member;
-        let MemberRun { calls, listings, is_consistent, budget, cpu_time, .. } = self.member();
+        let MemberRun { calls, history, is_consistent, budget, cpu_time, .. } = self.member();
         *is_consistent = true;
+        history.begin_run();
         budget.spend_time(std::mem::take(cpu_time));
-        self.running = Running {
-            calls: std::mem::take(calls).into(),
-            listings: std::mem::take(listings).into(),
-            ..Running::default()
-        };
+        self.running = Running { calls: std::mem::take(calls).into(), ..Running::default() };
     }
 
     /// Says which script makes the next calls, and what its last call has left of its budget.
@@ -244,7 +234,7 @@ impl Pass {
     pub(super) fn add(&mut self, slot: Slot, mut call: Call, is_in_own_shard: bool) -> bool {
         let (member, calls) = (self.current, self.slots.entry(slot).or_default());
         let (run, running) = (&mut self.members[member], &mut self.running);
-        call.options.begins_member = calls.last_member != Some(member);
+        call.options.begins_member &= calls.last_member != Some(member);
         let mut made = running.recall(slot, call, is_in_own_shard);
         run.budget.has_replaced_calls |= !running.replies.is_empty();
         let reply = made.reply.as_ref().or_else(|| similar_reply(&run.calls, &made.call));
@@ -286,7 +276,10 @@ impl Pass {
             reply.clone()
         } else {
             made.site = self.running.script.as_ref().and_then(|it| it.site_of(&made.call));
-            guess(made.site, &made.call, similar_reply(earlier, &made.call).cloned())
+            match reply_in_loop(earlier, &made.call) {
+                Some(reply) => guess(None, &made.call, Some(reply.clone())),
+                None => guess(made.site, &made.call, similar_reply(earlier, &made.call).cloned()),
+            }
         };
         let reply = made.reply.insert(reply).to_vec();
         self.bytes += made.bytes();
@@ -296,24 +289,17 @@ impl Pass {
         reply
     }
 
-    /// The reply that a listing has got in the last run, after the same calls and replies.
-    pub(crate) fn recall_listing(&mut self, command: &[u8]) -> Option<Vec<u8>> {
-        let listing = self.running.listings.pop_front()?;
-        let is_same = listing.position == self.call_count() && listing.command == command;
-        (is_same && self.is_exact && self.mode() != Mode::Steps).then_some(listing.reply)
-    }
-
-    /// A listing that `is_new` was not recalled.
-    pub(crate) fn add_listing(&mut self, command: Vec<u8>, reply: &[u8], is_new: bool) {
-        if self.mode() == Mode::Guesses && self.has_room(1, command.len() + reply.len()) {
-            self.bytes += CALL_OVERHEAD_BYTES + command.len() + reply.len();
-            if is_new {
-                let (route, bytes) = (Route::OwnStep, reply.len());
-                let call = NeededCall { route, bytes, locks_slot: false, is_first_write: false };
-                self.member().budget.earn(&call);
-            }
-            let listing = Listing { position: self.call_count(), command, reply: reply.to_vec() };
-            self.member().listings.push(listing);
+    /// Keeps a call that the running script has made while guessing. If the call has needed steps,
+    /// it is final, and the script guesses again.
+    pub(crate) fn add_to_history(&mut self, call: ScriptCall, reply: &[u8]) {
+        let run = &mut self.members[self.current];
+        if run.history.add(call, reply) && run.mode == Mode::Steps {
+            Path::GuessesAfterSteps.count();
+            run.history.make_final();
+            (run.mode, run.needed_count) = (Mode::Guesses, 0);
+            // A listing of many keys thus pays for the calls on them.
+            let (route, bytes) = (Route::OwnStep, reply.len());
+            run.budget.earn(&NeededCall { route, bytes, locks_slot: false, is_first_write: false });
         }
     }
 
@@ -415,7 +401,6 @@ impl Running {
         if let Some(same) = self.calls.pop_front_if(|it| it.slot == slot && *it.call == call) {
             return same;
         }
-        self.listings.clear();
         for MadeCall { call, reply, .. } in self.calls.drain(..) {
             self.replies.entry(call).or_default().extend(reply);
         }
@@ -429,6 +414,14 @@ impl Running {
         let call = call.into();
         MadeCall { slot, position: 0, call, reply, site, route, prepaid_reply_bytes: None }
     }
+}
+
+/// The last reply to a call that its run is making for the third time. What its site has learned
+/// is the reply that ends such a loop, such as the nil after the last element.
+fn reply_in_loop<'a>(earlier: &'a [MadeCall], call: &Call) -> Option<&'a SharedReply> {
+    let recent = earlier.iter().rev().take(2 * LOOP_CALLS_MAX);
+    let mut equal = recent.filter(|made| made.call.body == call.body);
+    equal.next().filter(|_| equal.next().is_some())?.reply.as_ref()
 }
 
 /// The reply to the same command in the previous turn of a loop.

@@ -10,7 +10,7 @@ use piccolo_schema::time::UnixMillis;
 
 use super::pass::{MemberRun, Mode};
 use super::slot_calls::{Call, SlotCalls};
-use super::{Attempt, AttemptError, Renewal};
+use super::{Attempt, AttemptError, Renewal, RunOptions};
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, Reason, ReplyResult};
 use crate::shard::protocol::step::{ReplyFormat, Step, TimeReport};
@@ -42,7 +42,7 @@ impl Attempt {
     pub(super) async fn call(
         &mut self,
         requests: Vec<SlotRequest<'_>>,
-        ReplyFormat { resp3, is_for_script }: ReplyFormat,
+        RunOptions { format, ignores_memory, .. }: RunOptions,
     ) -> Result<Vec<Vec<u8>>, AttemptError> {
         self.steps_in_turn += requests.len();
         self.pause_if_due(false).await?;
@@ -50,14 +50,14 @@ impl Attempt {
         // A slot of this shard may answer at once. The other calls need a round, which is put off
         // while the member can guess.
         let (first, mut unanswered) = (self.pass.call_count(), Vec::new());
-        let shared = CallOptions {
-            resp3,
-            is_for_script,
-            ignores_memory: self.ignores_memory || self.has_hidden_key,
-            ..CallOptions::default()
-        };
+        let has_final_calls = self.pass.member().history.has_final_calls();
+        let ReplyFormat { resp3, is_for_script } = format;
+        let shared = CallOptions { resp3, is_for_script, ignores_memory, ..CallOptions::default() };
         for SlotRequest { slot, database, kind, body, .. } in requests {
-            let options = CallOptions { database, is_unit: kind == RequestKind::Unit, ..shared };
+            // No blocked client may pop between a member's final calls and its later ones.
+            let begins_member = !(has_final_calls && self.used_slots.contains_key(&slot));
+            let is_unit = kind == RequestKind::Unit;
+            let options = CallOptions { database, is_unit, begins_member, ..shared };
             let is_here = is_in_own_shard(slot);
             if !self.pass.add(slot, Call { body: body.into_owned(), options }, is_here) {
                 Path::ExhaustedBudget.count();
@@ -69,8 +69,7 @@ impl Attempt {
         }
         if self.renewal.is_none() {
             let slot_count = self.participants.len().max(self.pass.slots.len());
-            self.renewal =
-                Renewal::start(self.id, slot_count, ReplyFormat { resp3, is_for_script });
+            self.renewal = Renewal::start(self.id, slot_count, format);
         }
         // Only an exact call can tell whether a conflict matters.
         let has_conflict = |slot| self.pass.slots[slot].obstacle == Some(Obstacle::Conflict);
@@ -120,15 +119,6 @@ impl Attempt {
             None => it.stale_count() > 0 && !it.is_unused() && !is_cut_short,
         })
         .await
-    }
-
-    /// Makes the slots hold exactly the calls of the pass, for a command that cannot be guessed.
-    pub(crate) async fn make_exact(&mut self) -> Result<(), AttemptError> {
-        match self.pass.mode() {
-            Mode::Steps => Ok(()),
-            _ if !self.pass.is_exact => Err(AttemptError::Interrupted),
-            _ => self.replace_where(|_, it| it.stale_count() > 0).await,
-        }
     }
 
     /// Lets the running member go on in [`Mode::Steps`].

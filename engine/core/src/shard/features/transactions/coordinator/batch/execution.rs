@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 
+use super::super::attempt::RunOptions;
 use super::{Attempts, BATCH_REPLY_BYTES_MAX};
 use crate::shard::features::transactions::coordinator::attempt::{Attempt, AttemptError};
 use crate::shard::features::transactions::coordinator::executed::Executed;
@@ -13,7 +14,6 @@ use crate::shard::features::transactions::coordinator::passes::Passes;
 use crate::shard::features::transactions::coordinator::{Coordinator, Program};
 use crate::shard::features::transactions::member::Member;
 use crate::shard::features::transactions::per_slot::PerSlot;
-use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::simulation::Path;
 
 impl Attempts<'_, '_> {
@@ -108,8 +108,8 @@ async fn run_in_one_round(
     let commands: Vec<_> = members.iter().flat_map(|it| &it.commands).collect();
     let watched: Vec<_> = members.iter().flat_map(|it| &it.watched).cloned().collect();
     let per_slot = PerSlot::new(&watched, &commands);
-    let format = ReplyFormat { resp3: coordinator.resp3, is_for_script: false };
-    let answers = attempt.run(per_slot.requests(), RunMode::Keep, format).await?;
+    let answers =
+        attempt.run(per_slot.requests(), RunOptions::for_client(coordinator.resp3)).await?;
     let fits = answers.iter().map(Vec::len).sum::<usize>() <= reply_bytes_max(coordinator);
     let Some(replies) = per_slot.replies(&answers).ok().filter(|_| fits) else {
         let changed =

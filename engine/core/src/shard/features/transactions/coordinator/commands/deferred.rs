@@ -9,10 +9,10 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
+use super::super::attempt::RunOptions;
 use crate::shard::features::transactions::coordinator::attempt::{Attempt, AttemptError};
 use crate::shard::protocol::failure::Failure;
 use crate::shard::protocol::slot_request::{SlotRequest, encode_command, is_error};
-use crate::shard::protocol::step::{ReplyFormat, RunMode};
 use crate::simulation::{Path, Threshold};
 
 /// The most calls in one round, during which the shard serves no other client.
@@ -61,9 +61,7 @@ impl DeferredCalls {
             ..SlotRequest::command(slot, database, false, body.into())
         };
         let requests = std::mem::take(self).commands.into_iter().map(request).collect();
-        let format = ReplyFormat { resp3: false, is_for_script: true };
-        attempt.ignores_memory = true;
-        for reply in attempt.run(requests, RunMode::Keep, format).await? {
+        for reply in attempt.run(requests, RunOptions::for_script(false, true)).await? {
             let replies = value::array_items(&reply).into_iter().flatten();
             if let Some(error) = replies.chain([&reply[..]]).find(|it| is_error(it)) {
                 return Err(Failure::of_command(error.to_vec()).into());

@@ -8,6 +8,7 @@ use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
 use piccolo_command::spec::Flags;
 
 use super::super::attempt::AttemptError;
+use super::super::attempt::RunOptions;
 use super::super::attempt::guesses::ScriptKeys;
 use super::super::attempt::pass::{Mode, Pass};
 use super::super::executed::Executed;
@@ -16,7 +17,6 @@ use super::{Call, Outcome};
 use crate::shard::features::pubsub::counting::count_subscribers;
 use crate::shard::protocol::error_reply;
 use crate::shard::protocol::failure::{Cause, Failure, Reason};
-use crate::shard::protocol::step::ReplyFormat;
 use crate::shard::runtime::task;
 use crate::shard::runtime::task_runner::{with_clients, with_shard};
 use crate::shard::slots::subscriber_lookups::NOT_COUNTED_ERROR;
@@ -36,100 +36,142 @@ const REPEATED_TIME_PER_CALL: Duration = Duration::from_micros(50);
 /// After this many calls, it is worth finding out which replies a script ignores.
 const CALLS_BEFORE_DEFERRING: Threshold = Threshold { normal: 16, low: 1 };
 
+/// The state of one run of a script.
+#[derive(Default)]
+struct Run {
+    /// It is its member's only command, so it can guess again after a call that needs steps.
+    is_whole_member: bool,
+    call_count: usize,
+    sweep_count: usize,
+    deferred: DeferredCalls,
+}
+
 impl Call<'_> {
     /// Runs EVAL, and adds what it publishes and reads to `executed`.
-    pub(in super::super) async fn run_script(&mut self, executed: &mut Executed) -> Outcome {
-        let Self { coordinator, command, ref args, database, format, .. } = *self;
+    pub(in super::super) async fn run_script(
+        &mut self,
+        executed: &mut Executed,
+        is_whole_member: bool,
+    ) -> Outcome {
+        let Self { coordinator, command, ref args, database, options, .. } = *self;
+        let resp3 = options.format.resp3;
         let mut script =
-            match CrossSlotScript::new(&coordinator.scripts, command, args, database, format.resp3)
-            {
+            match CrossSlotScript::new(&coordinator.scripts, command, args, database, resp3) {
                 Ok(script) => script,
                 Err(text) => return Ok(error_reply(&text)),
             };
         let keys = ScriptKeys::new(coordinator.hasher, coordinator.scripts.user_name(), args);
         let credit = with_clients(|clients, _, _| clients.guesses.credit_of(&keys));
         self.attempt.pass.begin_script(keys, credit);
-        let outcome = self.continue_script(&mut script, executed).await;
+        let run = Run { is_whole_member, ..Run::default() };
+        let outcome = self.continue_script(&mut script, run, executed).await;
         self.attempt.pass.end_script();
         script.recycle();
-        self.attempt.ignores_memory = false;
         outcome
     }
 
-    /// Runs a script to its end, executing each command that it calls as part of the attempt.
+    /// Runs a script to its end.
     async fn continue_script(
         &mut self,
         script: &mut CrossSlotScript,
+        mut run: Run,
         executed: &mut Executed,
     ) -> Outcome {
-        let coordinator = self.coordinator;
         task::drop_answers();
         let (started_at, mut reply) = (task::now().moment, None::<Vec<u8>>);
-        let (mut deferred, mut call_count, mut sweep_count) = (DeferredCalls::default(), 0, 0);
         loop {
             // The script gets the reply to its last call, and runs until its next one.
-            let ScriptCall { command, args, database, resp3, ignores_memory } =
-                match resume(&mut self.attempt.pass, script, reply.as_deref(), call_count)? {
-                    ScriptProgress::Called(call) => call,
-                    ScriptProgress::Aborted(error) => return Err(Failure::of_command(error).into()),
-                    ScriptProgress::Finished(reply, published) => {
-                        deferred.send(self.attempt).await?;
-                        executed.messages.extend(published);
-                        return Ok(reply);
-                    }
-                };
+            let progress = resume(&mut self.attempt.pass, script, reply.as_deref(), run.call_count);
+            let call = match progress? {
+                ScriptProgress::Called(call) => call,
+                ScriptProgress::Aborted(error) => return Err(Failure::of_command(error).into()),
+                ScriptProgress::Finished(reply, published) => {
+                    self.attempt.repeat_final_call(run.call_count, None)?;
+                    run.deferred.send(self.attempt).await?;
+                    executed.messages.extend(published);
+                    return Ok(reply);
+                }
+            };
             match task::now().moment.since(started_at) {
                 duration if duration > SCRIPT_DURATION_MAX => break,
                 duration if duration > KILLABLE_AFTER => script.allow_kill(),
                 _ => {}
             }
-            if command.messaging().is_some() {
-                // A count of subscribers cannot be guessed, and must not follow a wrong guess.
-                if !self.attempt.pass.is_exact {
-                    return Err(AttemptError::Interrupted);
-                }
-                self.attempt.pass.stop_guessing();
-                self.attempt.begin_round().await?;
-                if !count_subscribers(script.subscribers_to_look_up()).await {
-                    let cause = Cause::Refused(Reason::Unreachable);
-                    return Err(Failure { cause, reply: NOT_COUNTED_ERROR.into() }.into());
-                }
+
+            // After a count of subscribers, the script makes its call again.
+            if call.command.messaging().is_some() {
+                self.count_subscribers(script).await?;
                 reply = None;
                 continue;
             }
-            let (args, format) = (args.args(), ReplyFormat { resp3, is_for_script: true });
-            if coordinator.tracks_reads && command.flags.contains(Flags::READONLY) {
-                let keys = command.keys(&args).map(|index| (database, args.get(index).to_vec()));
+            if self.coordinator.tracks_reads && call.command.flags.contains(Flags::READONLY) {
+                let args = call.args.args();
+                let keys = call.command.keys(&args).map(|at| (call.database, args.get(at).into()));
                 executed.read_keys.extend(keys);
             }
-
-            // A call that cannot fail, and whose reply the script ignores, waits to share a round
-            // with others. Any other call must follow those, since it may read their keys.
-            let attempt = &mut *self.attempt;
-            call_count += 1;
-            let is_deferrable = call_count > CALLS_BEFORE_DEFERRING.get()
-                && ignores_memory
-                && deferred::cannot_fail(command, &args)
-                && script.ignores_replies_of(command, &self.args);
-            attempt.pass.set_deferrable(is_deferrable);
-            if is_deferrable && attempt.pass.mode() != Mode::Guesses {
-                if deferred.add(coordinator.locator.slot(database, args.get(1)), database, &args) {
-                    deferred.send(attempt).await?;
-                }
-                reply = Some(b":0\r\n".into());
-                continue;
-            }
-            deferred.send(attempt).await?;
-            attempt.ignores_memory = ignores_memory;
-            let mut call = Call { coordinator, attempt, command, args, database, format };
-            reply = Some(if let Place::Sweep(sweep) = command.place {
-                sweep_count += 1;
-                call.sweep_once(sweep, sweep_count).await?
-            } else {
-                call.run().await?
-            });
+            reply = Some(self.run_call(script, &mut run, call).await?);
         }
         Err(Cause::Command.with(SCRIPT_DURATION_ERROR).into())
+    }
+
+    /// The count cannot be guessed, and must not follow a wrong guess.
+    async fn count_subscribers(
+        &mut self,
+        script: &mut CrossSlotScript,
+    ) -> Result<(), AttemptError> {
+        if !self.attempt.pass.is_exact {
+            return Err(AttemptError::Interrupted);
+        }
+        self.attempt.pass.stop_guessing();
+        self.attempt.begin_round().await?;
+        if count_subscribers(script.subscribers_to_look_up()).await {
+            return Ok(());
+        }
+        let cause = Cause::Refused(Reason::Unreachable);
+        Err(Failure { cause, reply: NOT_COUNTED_ERROR.into() }.into())
+    }
+
+    async fn run_call(
+        &mut self,
+        script: &mut CrossSlotScript,
+        run: &mut Run,
+        call: ScriptCall,
+    ) -> Outcome {
+        let (coordinator, attempt) = (self.coordinator, &mut *self.attempt);
+        let ScriptCall { command, database, resp3, ignores_memory, .. } = call;
+        let (args, number) = (call.args.args(), run.call_count);
+        run.call_count += 1;
+        run.sweep_count += usize::from(matches!(command.place, Place::Sweep(_)));
+        if let Some(reply) = attempt.repeat_final_call(number, Some(&call))? {
+            return Ok(reply);
+        }
+
+        // A call that cannot fail, and whose reply the script ignores, waits to share a round with
+        // others. Any other call must follow those, since it may read their keys.
+        let guesses = attempt.pass.mode() == Mode::Guesses;
+        let is_deferrable = run.call_count > CALLS_BEFORE_DEFERRING.get()
+            && ignores_memory
+            && deferred::cannot_fail(command, &args)
+            && script.ignores_replies_of(command, &self.args);
+        attempt.pass.set_deferrable(is_deferrable);
+        if is_deferrable && !guesses {
+            if run.deferred.add(coordinator.locator.slot(database, args.get(1)), database, &args) {
+                run.deferred.send(attempt).await?;
+            }
+            return Ok(b":0\r\n".into());
+        }
+        run.deferred.send(attempt).await?;
+
+        let options = RunOptions::for_script(resp3, ignores_memory);
+        let mut inner = Call { coordinator, attempt, command, args, database, options };
+        let reply = match command.place {
+            Place::Sweep(sweep) => inner.sweep(sweep, run.sweep_count).await?,
+            _ => inner.run().await?,
+        };
+        if guesses && run.is_whole_member {
+            attempt.pass.add_to_history(call, &reply);
+        }
+        Ok(reply)
     }
 }
 

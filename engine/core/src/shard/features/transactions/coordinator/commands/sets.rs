@@ -22,7 +22,7 @@ type Source<'a> = (usize, &'a Value);
 impl Call<'_> {
     pub(super) async fn combine_sets(&mut self, set: &SetCommand, lookup: Lookup) -> Outcome {
         Path::SetOperation.count();
-        let Self { command, args, format, .. } = *self;
+        let Self { command, args, options, .. } = *self;
         let keys: Vec<_> = set.sources.clone().map(|index| args.get(index)).collect();
         let opened = self.values().open(&keys, SMALL_COLLECTION_BYTES.get(), lookup).await?;
         let mut sources: Vec<Source<'_>> = opened.iter().enumerate().collect();
@@ -72,7 +72,7 @@ impl Call<'_> {
             combination.values.store_result(command, key, &result).await?;
         } else if set.count_max.is_none() {
             let mut reply = Vec::new();
-            set.write_members(result.read(), &mut format.writer(&mut reply));
+            set.write_members(result.read(), &mut options.format.writer(&mut reply));
             // A script needs a turn of its own to read a long reply.
             combination.values.spend(reply.len()).await?;
             return Ok(reply);

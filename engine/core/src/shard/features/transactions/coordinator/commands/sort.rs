@@ -7,14 +7,14 @@ use piccolo_resp::value;
 use piccolo_schema::shard_message::{Selection, ValueRead};
 use piccolo_store::collection::{CollectionType, Kind, OwnedCollection};
 
+use super::super::attempt::RunOptions;
 use super::{Call, Outcome, count_reply};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::features::transactions::coordinator::values::{
-    FORMAT, Lookup, Pages, SMALL_COLLECTION_BYTES, Value, Values, pack_names,
+    Lookup, Pages, SMALL_COLLECTION_BYTES, Value, Values, pack_names,
 };
 use crate::shard::protocol::fields::{Encoded, Sources};
 use crate::shard::protocol::internal::Internal;
-use crate::shard::protocol::step::RunMode;
 use crate::shard::protocol::{encode_command, error_reply, with_args, write_reply};
 use crate::simulation::{Path, Threshold};
 
@@ -26,11 +26,11 @@ const SMALL_VALUE_BYTES: Threshold = Threshold { normal: 1 << 10, low: 1 };
 impl Call<'_> {
     pub(super) async fn sort(&mut self, lookup: Lookup) -> Outcome {
         Path::Sort.count();
-        let Self { command, args, format, .. } = *self;
+        let Self { command, args, options, .. } = *self;
         let source =
             self.values().open_one(args.get(1), SMALL_COLLECTION_BYTES.get(), lookup).await?;
         let layout = source.collection_type().map_or(Kind::List, CollectionType::layout);
-        let sorting = Sorting::new(&args, layout, format.is_for_script);
+        let sorting = Sorting::new(&args, layout, options.format.is_for_script);
         let mut sorting = match (self.find_error(std::slice::from_ref(&source)), sorting) {
             (None, Some(sorting)) => sorting,
             (error, _) => return error.ok_or(AttemptError::Lost),
@@ -59,7 +59,7 @@ impl Call<'_> {
         };
         let Some(destination) = gathering::destination(command, &args) else {
             let mut reply = Vec::new();
-            Sorting::write_result(&result, &mut format.writer(&mut reply));
+            Sorting::write_result(&result, &mut options.format.writer(&mut reply));
             values.spend(reply.len()).await?;
             return Ok(reply);
         };
@@ -107,7 +107,7 @@ impl Call<'_> {
         let (sources, command) =
             (Sources(Encoded { count: 2, items }), words.into_iter().collect());
         let request = self.to_slot_of(&source.key, &Internal::ReadWithSources { sources, command });
-        let replies = self.attempt.run(vec![request], RunMode::Keep, FORMAT).await?;
+        let replies = self.attempt.run(vec![request], RunOptions::INTERNAL).await?;
         let items = value::array_items(&replies[0]);
         Ok(items.map(|items| items.filter_map(value::bulk).map(<[u8]>::to_vec).collect()))
     }

@@ -5,12 +5,13 @@
 
 use piccolo_schema::ids::Slot;
 
+use super::super::attempt::RunOptions;
 use super::super::attempt::{Attempt, AttemptError};
 use super::{Call, Outcome};
 use crate::shard::features::keyspace::sweep::caller::SlotCaller;
 use crate::shard::features::keyspace::sweep::{Sweep, SweepKind};
 use crate::shard::protocol::slot_request::is_error;
-use crate::shard::protocol::step::{ReplyFormat, RunMode};
+use crate::shard::protocol::step::RunMode;
 use crate::shard::protocol::{SlotRequest, error_reply};
 
 /// A script that has called SCAN this often is likely to scan all keys while it holds locks. Its
@@ -20,11 +21,7 @@ const LONG_SCAN_PAGE_KEYS: usize = 250;
 
 impl Call<'_> {
     /// Runs a command on all slots. A script numbers such calls.
-    pub(in super::super) async fn sweep(
-        &mut self,
-        sweep: piccolo_command::Sweep,
-        number: usize,
-    ) -> Outcome {
+    pub(super) async fn sweep(&mut self, sweep: piccolo_command::Sweep, number: usize) -> Outcome {
         let mut kind = match self.coordinator.sweeps.kind(sweep, &self.args) {
             Ok(kind) => kind,
             Err(text) => return Ok(error_reply(text)),
@@ -36,7 +33,9 @@ impl Call<'_> {
         }
         let sweep = Sweep::new(kind, &self.coordinator.locator, self.database, None);
         let mode = if sweep.writes() { RunMode::Keep } else { RunMode::Unlocked };
-        let steps = &mut Steps { attempt: self.attempt, mode, format: self.format };
+        // A guess must not precede it: the shards would show keys that the attempt has changed.
+        self.attempt.switch_to_steps().await?;
+        let steps = &mut Steps { options: self.options_for(mode), attempt: self.attempt };
         match Box::pin(sweep.run(steps)).await {
             Ok(reply) | Err(StepError::Reply(reply)) => Ok(reply),
             Err(StepError::Attempt(error)) => Err(error),
@@ -47,8 +46,7 @@ impl Call<'_> {
 /// Sends a sweep's requests as steps.
 struct Steps<'a> {
     attempt: &'a mut Attempt,
-    mode: RunMode,
-    format: ReplyFormat,
+    options: RunOptions,
 }
 
 enum StepError {
@@ -65,7 +63,7 @@ impl SlotCaller for Steps<'_> {
         &mut self,
         requests: Vec<SlotRequest<'static>>,
     ) -> Result<Vec<Vec<u8>>, StepError> {
-        let replies = self.attempt.run(requests, self.mode, self.format).await;
+        let replies = self.attempt.run(requests, self.options).await;
         let check = |it: Vec<u8>| if is_error(&it) { Err(StepError::Reply(it)) } else { Ok(it) };
         replies.map_err(StepError::Attempt)?.into_iter().map(check).collect()
     }
@@ -76,7 +74,7 @@ impl SlotCaller for Steps<'_> {
 
     fn null_reply(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.format.writer(&mut bytes).null();
+        self.options.format.writer(&mut bytes).null();
         bytes
     }
 }

@@ -6,10 +6,9 @@ use piccolo_resp::value;
 use piccolo_schema::shard_message::{Selection, ShardMessage, Transfer, ValuePart, ValueRead};
 use piccolo_store::collection::{CollectionType, Element, Kind, OwnedCollection};
 
-use super::{FORMAT, MESSAGE_BYTES, PAGE_BYTES, Value, Values, fetch};
+use super::{MESSAGE_BYTES, PAGE_BYTES, RunOptions, Value, Values, fetch};
 use crate::shard::features::keyspace::gather::{can_page, too_large};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
-use crate::shard::protocol::step::RunMode;
 use crate::simulation::{Path, Threshold};
 
 /// Pages double from this size, so that a command that stops early has read little.
@@ -196,7 +195,7 @@ impl Values<'_> {
                 |(slot, (indices, reads))| (indices, self.request(slot, Transfer::Read(reads)));
             let (indices, requests): (Vec<Vec<usize>>, _) =
                 by_slot.into_iter().map(request).unzip();
-            let answers = self.attempt.run(requests, RunMode::Keep, FORMAT).await?;
+            let answers = self.attempt.run(requests, RunOptions::INTERNAL).await?;
             for (indices, answer) in indices.into_iter().zip(&answers) {
                 let parts = decode_parts(answer).filter(|parts| parts.len() == indices.len());
                 for (index, part) in indices.into_iter().zip(parts.ok_or(AttemptError::Lost)?) {

@@ -19,7 +19,6 @@ use crate::shard::features::keyspace::gather::{can_page, too_large};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::is_error;
-use crate::shard::protocol::step::RunMode;
 use crate::simulation::{Path, Threshold};
 
 /// A larger collection is written in pages.
@@ -253,7 +252,7 @@ impl Values<'_> {
         request.database = database;
         // As in Redis, only the start of a command needs free memory.
         self.needs_memory = false;
-        let replies = self.attempt.run(vec![request], RunMode::Keep, self.format).await?;
+        let replies = self.attempt.run(vec![request], self.options).await?;
         // Only a slot that has lost the earlier pages refuses a page.
         if is_error(&replies[0]) {
             return Err(AttemptError::Lost);
@@ -264,7 +263,7 @@ impl Values<'_> {
     async fn send(&mut self, key: &[u8], request: &Internal<'_>) -> Written {
         let database = self.destination_database;
         let request = request.to(self.coordinator.locator.slot(database, key), database);
-        self.attempt.write_all(vec![request], self.format).await
+        self.attempt.write_all(vec![request], self.options).await
     }
 }
 
