@@ -62,7 +62,7 @@ paths! {
         AttemptInOneSlot, AttemptAtLeader, AttemptOnCopies, AttemptInSlots, ForwardedAttempt,
         ForwardedToBatch, CanceledSubmission, PipelineAtLeader, BatchWithoutPasses,
         GuessedReply, UndoneCalls, ReleasedSlot, InterruptedRun, LastRound, StepsAfterCalls,
-        GuessesAfterSteps, ExhaustedBudget, TentativeStep,
+        PostponedStep, GuessesAfterSteps, ExhaustedBudget, TentativeStep,
         SerialCommit, ParallelCommit, CanceledCommit, LockRenewal, AbandonedLocks, RestoredLocks,
         ResolvedIntent, ResolvedStagedIntent, ResolvedDecision,
         DeferredCalls, SkippedEmptyKeys, BlockingMove, JsonMultiSet, ModuleTypeTransfer,

@@ -31,6 +31,7 @@ use crate::shard::features::transactions::leader::sequences::Sequences;
 use crate::shard::features::transactions::leader::submissions::Submissions;
 use crate::shard::features::transactions::leader::{Participants, Unresolved};
 use crate::shard::mesh::work::DEADLINE;
+use crate::shard::mesh::work::SlotWorkRequest;
 use subscriber_lookups::SubscriberLookups;
 use used_keys::UsedKeys;
 
@@ -88,9 +89,13 @@ impl Slots {
         }
     }
 
-    /// Sends the held answers to transaction steps whose commit, fsync or revocation is done.
+    /// Serves the postponed steps that are due, and sends the held answers to steps whose commit,
+    /// fsync or revocation is done.
     #[inline]
     pub(crate) fn send_durable_votes(&mut self, env: &mut ShardEnv) {
+        while let Some(step) = self.participants.postponed_steps.take_due(env.context.now.moment) {
+            self.serve(env, &SlotWorkRequest { head: step.head, body: &step.body }, step.requester);
+        }
         self.participants.votes.send_durable(&mut self.replicas, env);
         if !self.participants.delayed_answers.is_empty() {
             self.participants.delayed_answers.send_due(&self.replicas, env);

@@ -375,18 +375,28 @@ fn a_commit_is_serial_if_the_decision_slot_declines_a_large_intent() {
 }
 
 #[test]
+fn a_decision_shares_the_fsync_of_the_next_transaction() {
+    let cluster = &mut everysec();
+    exec(cluster, A, &["INCR k", "INCR a"]);
+    fsync(cluster, ALL);
+    assert_eq!(stored(cluster, A), "decision");
+    assert!(ALL.iter().all(|node| cluster.shard(*node).take_block(false).is_none()));
+    exec(cluster, A, &["INCR k", "INCR c"]);
+    fsync(cluster, ALL);
+    cluster.wait(TICK);
+    assert_eq!(stored(cluster, C), "");
+}
+
+#[test]
 fn a_handover_does_not_confirm_a_decision_whose_fsync_was_postponed() {
     let mut cluster = everysec();
-    let gauges = cluster.shard(A).env.context.own_shared_counters().transactions.clone();
-    gauges.hot_slots.set(1);
     let client = exec(&mut cluster, A, &["INCR k", "INCR a"]);
     fsync(&mut cluster, ALL);
     assert_eq!(read(&mut cluster, client), COMMITTED);
     assert_eq!(stored(&mut cluster, A), "decision");
     cluster.step(A, piccolo_ring::group::Step::Transfer(B));
     assert!(!cluster.group(A).serves());
-    gauges.hot_slots.set(0);
-    settle(&mut cluster);
+    cluster.wait(TICK);
     fsync(&mut cluster, &[A]);
     assert_eq!(stored(&mut cluster, C), "intent");
     outcome(&mut cluster);

@@ -374,6 +374,6 @@ fn a_script_that_differs_in_each_run_commits_only_its_last_run() {
     let mut cluster = Cluster::deployed(NODES, 1);
     for client in cluster.connect(NODES) {
         let reply = cluster.call(client, &eval(source, "3 c d e"));
-        assert_eq!(numbers(&Value::Array(vec![reply])), [3]);
+        assert_eq!(numbers(&reply), [3]);
     }
 }

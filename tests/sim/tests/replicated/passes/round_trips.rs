@@ -2,7 +2,7 @@
 
 use piccolo_sim::reply::Value;
 
-use super::{CLIENTS, Cluster, Pipeline, eval, mean_round_trips, multi, numbers, replies};
+use super::{CLIENTS, Cluster, PAUSE, Pipeline, eval, mean_round_trips, multi, numbers, replies};
 use crate::SECOND;
 
 const BENCHMARK: &str = include_str!("../../../../bench/deployed/operations.py");

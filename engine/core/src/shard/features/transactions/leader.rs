@@ -12,6 +12,7 @@
 //! | [`locks`], [`pending_writes`] | an attempt's locks and uncommitted writes in a slot |
 //! | [`lost_outcomes`] | in a cache, deletes the keys of an intent whose outcome is lost |
 //! | [`parallel_commit`] | the steps that let a client have its reply before any fsync |
+//! | [`postponed_steps`] | the last steps, which share the fsyncs of the next transaction |
 //! | [`replace`] | calls that may depend on wrong guesses, and their rollback |
 //! | [`stored`] | intents and decisions in the system database, and how a new leader uses them |
 //! | [`sequences`], [`submissions`] | the order of pipelined scripts; the arrival of `Submit` |
@@ -27,6 +28,7 @@ pub(crate) mod locks;
 mod lost_outcomes;
 pub(super) mod parallel_commit;
 mod pending_writes;
+mod postponed_steps;
 mod replace;
 pub(crate) mod sequences;
 pub(crate) mod stored;
@@ -63,6 +65,7 @@ use delayed_answers::DelayedAnswers;
 use execution::HotKeyWarning;
 use locks::{Decision, EmptyIntent, LockHolder, Locks, Release, locks_mut, unlock};
 use parallel_commit::Vote;
+use postponed_steps::PostponedSteps;
 use votes::{Durability, PendingVotes};
 
 /// Locks without an intent are released after this time without a step: their coordinator may be
@@ -80,6 +83,7 @@ pub(crate) struct Participants {
     /// Answers to steps that wait for a commit or an fsync.
     pub(crate) votes: PendingVotes,
     pub(crate) delayed_answers: DelayedAnswers,
+    pub(crate) postponed_steps: PostponedSteps,
     /// The bytes of all attempts' records at the last tick, and of those added since.
     record_bytes: usize,
     /// Finds the key that causes most lock conflicts, and logs a warning about it.
@@ -118,6 +122,12 @@ impl Participant<'_> {
             if let Some(error) = self.write_refusal(id) {
                 return self.env.reply(requester, &error_reply(error));
             }
+        }
+        if let Step::Apply(id) = step
+            && self.locks().empty_intent(id).is_some()
+            && self.postpone(head, id, &step, requester)
+        {
+            return;
         }
         let answer = match (step, fault) {
             (Step::Run(run), _) => return self.answer_run(head.database, &run, requester),
@@ -210,9 +220,6 @@ impl Participant<'_> {
                 _ => LOST_ANSWER,
             },
             // "The four fsync rules": the intent must not reappear once the decision is deleted.
-            Step::Apply(id) if self.locks().empty_intent(id).is_some() => {
-                (self.apply_intent(id), self.durability_after_unlock(id))
-            }
             Step::Apply(id) => (self.apply_intent(id), Durability::Synced),
             Step::Release(id) => (self.release_kept_locks(id), Durability::None),
             // A resolution can find the decision deleted after the intent was applied.

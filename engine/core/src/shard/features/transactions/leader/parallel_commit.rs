@@ -24,6 +24,7 @@ use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::error_reply;
 use crate::shard::protocol::step::AttemptId;
+use crate::shard::protocol::step::Step;
 use crate::shard::protocol::step::StepAnswer::{self, Done, Lost, Running, Skipped, Wrote};
 
 /// A decision slot stages no more bytes: logging them twice would cost more than an fsync.
@@ -80,7 +81,11 @@ impl Participant<'_> {
                 return self.keep_locks(head, id, channels, requester);
             }
             CommitStep::Check => self.check(id),
-            CommitStep::Decide => self.decide(id),
+            CommitStep::Decide => match self.decide(id) {
+                // `Status` gives the same answer, after the same fsyncs.
+                (Done, _) if self.postpone(head, id, &Step::Status(id), requester) => return,
+                vote => vote,
+            },
             CommitStep::Cancel => self.cancel(id),
             CommitStep::Install => self.install(id),
             CommitStep::CheckEra(era) => (self.check_era(era), Durability::None),
@@ -133,7 +138,7 @@ impl Participant<'_> {
     /// Under `everysec`, an intent is answered like a SET, while its fsyncs are under way.
     fn vote_for_intent(&mut self) -> Vote {
         let Self { participants, replicas, env, slot_index, .. } = self;
-        participants.votes.request_postponed_fsyncs(replicas, env);
+        participants.postponed_steps.on_stage(env.context.now.moment);
         let policy = replicas.feed.disk.as_ref().map(|disk| disk.wal.policy);
         if policy != Some(SyncPolicy::EverySecond) || env.context.settings.acks != Acks::Majority {
             return (Done, Durability::Synced);
@@ -164,10 +169,7 @@ impl Participant<'_> {
             let other_slots = holder.staged_slots.clone();
             self.commit(holder, other_slots);
         }
-        match self.stored_outcome(id) {
-            (answer, Durability::Synced) => (answer, self.durability_after_unlock(id)),
-            vote => vote,
-        }
+        self.stored_outcome(id)
     }
 
     fn cancel(&mut self, id: AttemptId) -> Vote {

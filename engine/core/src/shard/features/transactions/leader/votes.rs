@@ -20,8 +20,6 @@ use crate::shard::protocol::step::{AttemptId, StepAnswer};
 /// How long a step of the first phase waits before it is answered with `Running`. The coordinator
 /// then renews its other locks, long before they time out, and sends `AwaitVote`.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an fsync is postponed for the next batch.
-const POSTPONEMENT_MAX: Duration = Duration::from_millis(25);
 /// How long an answer waits for the voters beyond a majority.
 const ALL_VOTERS_WAIT_MAX: Duration = Duration::from_millis(250);
 
@@ -36,8 +34,6 @@ pub(crate) enum Durability {
     Synced,
     /// The same for an earlier change, whose fsyncs this leader has requested.
     SyncedUpTo(Version),
-    /// As `Synced`, but the fsyncs are requested with those of the next `Stage`.
-    SyncedLater,
     /// As `Synced`, and the other reachable voters have it too, or have had time for it.
     SyncedAndReplicated,
 }
@@ -78,23 +74,9 @@ enum FsyncState {
 #[derive(Debug, Default)]
 pub(crate) struct PendingVotes {
     waiting: Vec<PendingVote>,
-    /// Those whose fsyncs are not requested yet, each with the time at which it was added.
-    postponed: Vec<(Moment, PendingVote)>,
 }
 
 impl Participant<'_> {
-    /// For a step of a parallel commit on whose answer no client or lock waits. A disk runs one
-    /// fsync at a time, so an fsync for this step alone would delay the next batch.
-    pub(super) fn durability_after_unlock(&self, id: AttemptId) -> Durability {
-        let policy = self.replicas.feed.disk.as_ref().map(|disk| disk.wal.policy);
-        let can_wait = policy == Some(SyncPolicy::EverySecond) && id.node() == self.env.context.me;
-        if can_wait && runs_batches(self.env) {
-            Durability::SyncedLater
-        } else {
-            Durability::Synced
-        }
-    }
-
     /// Sends a step's answer once the slot's last change has the given `durability`. For a step
     /// of the first phase, `voting` is its attempt.
     pub(crate) fn answer_when_durable(
@@ -133,10 +115,9 @@ impl Participant<'_> {
         let version = if let Durability::SyncedUpTo(it) = durability { it } else { group.last() };
         let needs_durable_commit =
             must_sync && policy != Some(SyncPolicy::Never) && !group.is_alone();
-        let is_postponed = durability == Durability::SyncedLater;
         let awaited_from_all = (durability == Durability::SyncedAndReplicated)
             .then(|| (version, env.context.now.moment + ALL_VOTERS_WAIT_MAX));
-        if needs_durable_commit && version == group.last() && !is_postponed {
+        if needs_durable_commit && version == group.last() {
             replicas.with_group_then_run_effects(env, *slot_index, |group, _, out| {
                 group.request_fsyncs(out);
             });
@@ -157,9 +138,7 @@ impl Participant<'_> {
             answer,
             progress,
         };
-        if is_postponed {
-            participants.votes.postponed.push((env.context.now.moment, vote));
-        } else if !try_to_send(replicas, env, &mut vote) {
+        if !try_to_send(replicas, env, &mut vote) {
             participants.votes.waiting.push(vote);
         }
     }
@@ -191,41 +170,10 @@ impl PendingVotes {
     /// Sends each held answer whose outcome is now known, and keeps the others.
     #[inline]
     pub(crate) fn send_durable(&mut self, replicas: &mut Replicas, env: &mut ShardEnv) {
-        if let Some((since, _)) = self.postponed.first()
-            && (env.context.now.moment.since(*since) >= POSTPONEMENT_MAX || !runs_batches(env))
-        {
-            self.request_postponed_fsyncs(replicas, env);
-        }
         if !self.waiting.is_empty() {
             self.waiting.retain_mut(|vote| !try_to_send(replicas, env, vote));
         }
     }
-
-    #[inline(never)]
-    pub(super) fn request_postponed_fsyncs(&mut self, replicas: &mut Replicas, env: &mut ShardEnv) {
-        for (_, mut vote) in self.postponed.drain(..) {
-            if vote.needs_durable_commit {
-                // A handover waits only for the fsyncs that were requested before it.
-                let leads = |it: &Group| it.serves() && (it.era(), it.term()) == vote.leadership;
-                if !replicas.group(vote.slot).is_some_and(leads) {
-                    vote.requester.inspect(|it| env.answer(*it, Answer::Unknown));
-                    continue;
-                }
-                let slot_index = replicas.slot_index(vote.slot);
-                replicas.with_group_then_run_effects(env, slot_index, |group, _, out| {
-                    group.request_fsyncs(out);
-                });
-            }
-            if !try_to_send(replicas, env, &mut vote) {
-                self.waiting.push(vote);
-            }
-        }
-    }
-}
-
-/// Whether a shard of this node has a group commit.
-fn runs_batches(env: &ShardEnv) -> bool {
-    env.context.shared.iter().any(|it| it.transactions.hot_slots.get() > 0)
 }
 
 /// Answers if the outcome is known, or will never be. Returns whether the vote is finished.
