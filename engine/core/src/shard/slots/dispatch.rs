@@ -88,7 +88,8 @@ impl Slots {
         };
         match step {
             Step::Submit(commands) => {
-                return self.submissions.add(env, &work.head, &commands, requester);
+                let origin = work.head.peer_write(commands.body.len(), requester);
+                return self.submissions.add(env, &work.head, &commands, requester, origin);
             }
             Step::Publish { leaderships, body } => {
                 let head = SlotRequestHeader { kind: Kind::Transaction, ..work.head };

@@ -43,6 +43,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::features::TRANSACTIONS;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::channel_name::ChannelName;
+use piccolo_schema::time::Moment;
 use piccolo_store::Tables;
 use piccolo_store::keyspace::{Keyspace, UndoLog};
 use piccolo_store::records::{self, Record};
@@ -467,52 +468,11 @@ impl Participants {
             };
             locked_count += u64::from(!locks.holders.is_empty());
 
-            // A slot that has an intent has promised to commit if told so. It can only ask for the
-            // outcome. Without an intent, it may release the locks by itself.
-            let mut abandoned = Vec::new();
-            for holder in &mut locks.holders {
-                let LockHolder { id, active_at, decision_slot, writes, release, .. } = holder;
-                self.record_bytes += writes.records.len();
-                let (id, idle_time) = (*id, now.since(*active_at));
-                match *decision_slot {
-                    Some(decision_slot) if idle_time >= RESOLUTION_INTERVAL => {
-                        *active_at = now;
-                        unresolved.push(if holder.is_staged() {
-                            Unresolved::Staged {
-                                id,
-                                slot,
-                                other_slots: holder.staged_slots.clone(),
-                            }
-                        } else {
-                            Unresolved::Intent { id, slot, decision_slot }
-                        });
-                        holder.on_resolution();
-                    }
-                    None if idle_time >= IDLE_LOCK_TIMEOUT => abandoned.push(id),
-                    // Messages can be on their way without their coordinator.
-                    None if *release != Release::Pending && is_coordinator_gone(env, id) => {
-                        abandoned.push(id);
-                    }
-                    _ => {}
-                }
-            }
-
-            // Empty intents and decisions hold no locks, but stay stored until they are resolved.
-            for &mut EmptyIntent { id, decision_slot, ref mut active_at, .. } in
-                &mut locks.empty_intents
-            {
-                if now.since(*active_at) >= RESOLUTION_INTERVAL {
-                    *active_at = now;
-                    unresolved.push(Unresolved::Intent { id, slot, decision_slot });
-                }
-            }
-            for Decision { id, prepared, active_at } in &mut locks.decisions {
-                if now.since(*active_at) >= RESOLUTION_INTERVAL {
-                    *active_at = now;
-                    let prepared = prepared.clone();
-                    unresolved.push(Unresolved::Decision { id: *id, slot, prepared });
-                }
-            }
+            self.record_bytes +=
+                locks.holders.iter().map(|it| it.writes.records.len()).sum::<usize>();
+            list_unresolved(locks, slot, now, &mut unresolved);
+            let abandoned = locks.holders.iter().filter(|holder| is_abandoned(holder, env));
+            let abandoned: Vec<_> = abandoned.map(|holder| holder.id).collect();
             replicas.locked_slots.insert(slot);
             // A later transaction could now publish before the messages of these locks.
             for id in abandoned {
@@ -530,6 +490,48 @@ impl Participants {
         env.context.own_shared_counters().transactions.locked_slots.set(locked_count);
         unresolved
     }
+}
+
+/// Lists what a slot has stored for too long. A slot with an intent has promised to commit if told
+/// so, and can only ask for the outcome. Empty intents and decisions lock nothing, but stay stored.
+fn list_unresolved(locks: &mut Locks, slot: Slot, now: Moment, unresolved: &mut Vec<Unresolved>) {
+    let is_due = |active_at: &mut Moment| {
+        let is_due = now.since(*active_at) >= RESOLUTION_INTERVAL;
+        *active_at = if is_due { now } else { *active_at };
+        is_due
+    };
+    for holder in &mut locks.holders {
+        if let Some(decision_slot) = holder.decision_slot
+            && is_due(&mut holder.active_at)
+        {
+            let (id, other_slots) = (holder.id, holder.staged_slots.clone());
+            unresolved.push(if holder.is_staged() {
+                Unresolved::Staged { id, slot, other_slots }
+            } else {
+                Unresolved::Intent { id, slot, decision_slot }
+            });
+            holder.on_resolution();
+        }
+    }
+    for EmptyIntent { id, decision_slot, active_at, .. } in &mut locks.empty_intents {
+        if is_due(active_at) {
+            unresolved.push(Unresolved::Intent { id: *id, slot, decision_slot: *decision_slot });
+        }
+    }
+    for Decision { id, prepared, active_at } in &mut locks.decisions {
+        if is_due(active_at) {
+            unresolved.push(Unresolved::Decision { id: *id, slot, prepared: prepared.clone() });
+        }
+    }
+}
+
+/// Whether the slot releases these locks by itself, which it may as long as it has no intent.
+fn is_abandoned(holder: &LockHolder, env: &ShardEnv) -> bool {
+    let is_idle = env.context.now.moment.since(holder.active_at) >= IDLE_LOCK_TIMEOUT;
+    // Messages can be on their way without their coordinator.
+    let needs_coordinator = holder.release != Release::Pending;
+    holder.decision_slot.is_none()
+        && (is_idle || needs_coordinator && is_coordinator_gone(env, holder.id))
 }
 
 /// Whether the node that coordinates an attempt has left, has stopped, or is cut off.

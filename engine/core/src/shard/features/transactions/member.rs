@@ -34,7 +34,7 @@ pub(crate) struct Member {
 
 impl Member {
     /// Reads the commands of a `Submit` step; `None` unless they [can be sent](can_be_submitted).
-    pub(super) fn decode(
+    pub(crate) fn decode(
         locator: &Locator,
         database: Database,
         kind: RequestKind,

@@ -12,15 +12,16 @@ use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
 
 use super::batch::exec_reply;
-use super::queues::{Submission, with_queues};
+use super::queues::with_queues;
 use super::retries::EarlierAttempts;
 use super::{Coordinator, Program};
 use crate::shard::clients::connection::Connections;
 use crate::shard::context::Context;
 use crate::shard::features::leader::Replicas;
-use crate::shard::features::transactions::leader::submissions::Arrival;
+use crate::shard::features::transactions::leader::submissions::Submission;
 use crate::shard::mesh::shard_request::TaskId;
 use crate::shard::mesh::work::PeerWrite;
+use crate::shard::mesh::work::SlotRequestHeader;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult};
 use crate::shard::protocol::message::decode_answer;
 use crate::shard::protocol::step::Commands;
@@ -172,26 +173,17 @@ pub(super) async fn queue_here(
     &Deadlines { commit, origin, .. }: &Deadlines,
     slot: Slot,
     database: Database,
-    Commands { kind, format, body, condition }: Commands<'_>,
+    commands: Commands<'_>,
 ) -> ReplyResult {
     Path::ForwardedToBatch.count();
-    let (deadline, resp3, body) = (call::extended(commit), format.resp3, body.to_vec());
+    let deadline = call::extended(commit);
     call::own_shard(|requester| {
         with_shard(|shard| {
-            let source = shard.env.request_source();
-            let arrival = Arrival {
-                slot,
-                database,
-                source,
+            let head = SlotRequestHeader {
                 deadline,
-                requester,
-                origin,
-                kind,
-                resp3,
-                body,
-                condition,
+                ..shard.env.direct_request(slot, database, &[]).head
             };
-            shard.slots.submissions.push(shard.env, arrival);
+            shard.slots.submissions.add(shard.env, &head, &commands, requester, origin);
             shard.deliver_same_shard_answers();
         });
     })

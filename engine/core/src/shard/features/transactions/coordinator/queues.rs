@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use piccolo_schema::database::Database;
 use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::ShardMessage;
@@ -17,14 +16,11 @@ use crate::shard::clients::connection::Connections;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::scripts::kill;
-use crate::shard::features::transactions::leader::submissions::{Arrival, Submissions};
-use crate::shard::features::transactions::member::{MEMBER_BYTES_MAX, Member, known_slots};
+use crate::shard::features::transactions::leader::submissions::{Submission, Submissions};
+use crate::shard::features::transactions::member::MEMBER_BYTES_MAX;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::shard_request::TaskId;
-use crate::shard::mesh::work::{PeerWrite, Requester, RequestingShard};
-use crate::shard::protocol::answer::{Answer, MALFORMED_REQUEST};
-use crate::shard::protocol::failure::{Cause, Failure, Reason};
-use crate::shard::protocol::step::{Condition, SequencePosition, StepAnswer, Submitted};
+use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::runtime::quiescence;
 use crate::shard::runtime::task_runner::with_clients;
 
@@ -33,51 +29,6 @@ use crate::shard::runtime::task_runner::with_clients;
 pub(crate) const QUEUED_TRANSACTIONS_MAX: usize = 2048;
 /// The most bytes of all waiting transactions in a shard.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
-
-/// A transaction that has arrived in a `Submit` step.
-#[derive(Debug)]
-pub(crate) struct Submission {
-    pub(super) requester: Requester,
-    pub(super) source: RequestingShard,
-    /// See [`Arrival::origin`].
-    pub(super) origin: Option<PeerWrite>,
-    /// The slot to which it was sent.
-    pub(crate) slot: Slot,
-    pub(crate) database: Database,
-    pub(crate) resp3: bool,
-    pub(crate) member: Member,
-    /// Its place among the transactions that its client has pipelined.
-    pub(super) position: Option<SequencePosition>,
-    /// The slots of the keys that it names.
-    pub(crate) slots: Vec<Slot>,
-    /// The length of its request.
-    pub(crate) bytes: usize,
-    /// When its sender reports an unknown outcome, unless the request is renewed.
-    pub(crate) deadline: Moment,
-    /// From then on it joins no batch, so that its sender learns in time that it was not executed.
-    pub(crate) expires_at: Moment,
-}
-
-impl Submission {
-    pub(crate) fn reply(&self, env: &mut ShardEnv, hot_slots: &[Slot], reply: &[u8]) {
-        env.reply(self.requester, &Submitted::encode(hot_slots, reply));
-    }
-
-    pub(crate) fn fail(&self, env: &mut ShardEnv, failure: &Failure) {
-        match failure.cause {
-            // The sender must not take a script's text for an error of the cluster.
-            Cause::Command | Cause::Refused(Reason::Discarded) => {
-                self.reply(env, &[], &failure.reply);
-            }
-            _ => env.answer(self.requester, Answer::Failure(&failure.reply)),
-        }
-    }
-
-    /// Lets its sender run it. It must not have changed anything.
-    pub(crate) fn send_back(&self, env: &mut ShardEnv) {
-        env.reply(self.requester, StepAnswer::Skipped.encode());
-    }
-}
 
 /// The queues of a shard. A slot has a queue exactly as long as a task runs its batches.
 #[derive(Debug, Default)]
@@ -97,53 +48,17 @@ impl Queues {
         connections: &mut Connections,
         replicas: &Replicas,
         env: &mut ShardEnv,
-        Arrival {
-            slot,
-            database,
-            source,
-            deadline,
-            requester,
-            origin,
-            kind,
-            resp3,
-            body,
-            condition,
-        }: Arrival,
+        submission: Submission,
     ) {
-        let context = &env.context;
-        let Some(member) = Member::decode(&context.locator, database, kind, &body) else {
-            return env.reply(requester, MALFORMED_REQUEST);
-        };
-        let slots = known_slots(&context.locator, member.commands.iter(), &member.watched);
-        let position = if let Condition::InSequence(at) = condition { Some(at) } else { None };
-
         // If this node leads all its slots, it was sent to save round trips, and needs no batch.
-        let is_forwarded = requester.is_remote()
-            && position.is_none()
-            && context.members.supports(RELEASE_0_5)
-            && common_leader(replicas, &slots) == Some(context.me);
-
-        // The other half of its time is left to its sender, in case it goes back.
-        let (now, bytes) = (context.now.moment, body.len());
-        let expires_at = now + deadline.since(now) / 2;
-        let it = Submission {
-            requester,
-            source,
-            origin,
-            slot,
-            database,
-            resp3,
-            member,
-            position,
-            slots,
-            bytes,
-            deadline,
-            expires_at,
-        };
+        let is_forwarded = submission.requester.is_remote()
+            && submission.position.is_none()
+            && env.context.members.supports(RELEASE_0_5)
+            && common_leader(replicas, &submission.slots) == Some(env.context.me);
         if is_forwarded {
-            self.add_forwarded(connections, env, it);
+            self.add_forwarded(connections, env, submission);
         } else {
-            self.queue(connections, env, it);
+            self.queue(connections, env, submission);
         }
         self.publish(env);
     }
@@ -262,8 +177,8 @@ pub(crate) fn admit_arrivals(connections: &mut Connections) {
     connections.task_queue.spawn(|| async {
         with_clients(|Clients { connections, submissions, forwarder, .. }, slots, env| {
             let Submissions { steps, messages } = std::mem::take(&mut *slots.submissions);
-            for arrival in steps {
-                submissions.add(connections, &slots.replicas, env, arrival);
+            for submission in steps {
+                submissions.add(connections, &slots.replicas, env, submission);
             }
             for (message, from, requester) in messages {
                 match message {

@@ -155,23 +155,27 @@ impl Participant<'_> {
         answer
     }
 
+    /// The error for a step that writes while the cluster is read-only, or the node is full. A
+    /// refusal only at the commit would also fail the reads of the same batch.
+    fn refusal_of_step(&mut self, database: Database, run: &Run<'_>) -> Option<&'static str> {
+        let Commands { kind, body, .. } = run.commands;
+        if self.env.context.read_only.is_on && changes_data(kind, body) {
+            return Some(READ_ONLY_SETTING_ERROR);
+        }
+        self.replicas
+            .oom_error_for_slot(self.env, self.slot_index, database, body.len())
+            .filter(|_| !run.ignores_memory && any_command(kind, body, Command::needs_memory))
+    }
+
     /// Executes a `Run` step, and returns its answer.
     pub(super) fn run_step(
         &mut self,
         database: Database,
-        run @ &Run { id, number, mode, ignores_memory, time, commands }: &Run<'_>,
+        run @ &Run { id, number, mode, time, commands, .. }: &Run<'_>,
         is_remote: bool,
     ) -> Vec<u8> {
         let Commands { kind, format, body, .. } = commands;
-        // A refusal only at the commit would also fail the reads of the same batch.
-        if self.env.context.read_only.is_on && changes_data(kind, body) {
-            return format!("-{READ_ONLY_SETTING_ERROR}\r\n").into_bytes();
-        }
-        if let Some(text) =
-            self.replicas.oom_error_for_slot(self.env, self.slot_index, database, body.len())
-            && !ignores_memory
-            && any_command(kind, body, Command::needs_memory)
-        {
+        if let Some(text) = self.refusal_of_step(database, run) {
             return format!("-{text}\r\n").into_bytes();
         }
 
@@ -187,7 +191,7 @@ impl Participant<'_> {
         }
         let report = time.map(|time| self.time_report(&footprint, time));
         let locks = Locks::of_mut(&mut self.local_slot().transition_state);
-        let lookups = locks.and_then(|it| Some(it.holder(id)?.lookups.current));
+        let lookups = locks.and_then(|locks| Some(locks.holder(id)?.lookups.current));
 
         // The commands run, but their change is returned instead of applied.
         let mut reply = std::mem::take(&mut self.replicas.scratch.reply);
