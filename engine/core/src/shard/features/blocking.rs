@@ -110,7 +110,8 @@ impl BlockedClients {
 
     /// The takes in flight that may pop, plus the pops that are still to be undone.
     pub(crate) fn open_pop_count(&self) -> usize {
-        self.waiters.iter().filter(|(_, it)| it.pops_in.is_some()).count() + self.returns.count()
+        self.waiters.iter().filter(|(_, waiter)| waiter.pops_in.is_some()).count()
+            + self.returns.count()
     }
 
     /// Whether some pops are still to be undone.
@@ -124,27 +125,33 @@ impl BlockedClients {
 
     /// Runs a blocking command of a client that has no pending reply. It needs a task unless the
     /// fast path finds elements.
-    pub(crate) fn begin(&mut self, io: &mut ShardIo<'_>, call: &Invocation<'_>, it: Blocking) {
+    pub(crate) fn begin(
+        &mut self,
+        io: &mut ShardIo<'_>,
+        call: &Invocation<'_>,
+        blocking: Blocking,
+    ) {
         let Invocation { connection_id, command, args, .. } = *call;
-        if io.env.context.pops_paused_at.is_some() && it.return_place().is_some() {
+        if io.env.context.pops_paused_at.is_some() && blocking.return_place().is_some() {
             return io.connections.close_after_replies(connection_id);
         }
         if let Some(error) = io.env.context.read_only_error_for(command) {
             return io.connections.send_error(connection_id, error);
         }
-        if self.pops_in_doubt >= POPS_IN_DOUBT_MAX && it.return_place().is_some() {
+        if self.pops_in_doubt >= POPS_IN_DOUBT_MAX && blocking.return_place().is_some() {
             return io.connections.send_error(connection_id, POPS_IN_DOUBT_ERROR);
         }
 
         // The fast path: all keys are in one slot of this shard, and one has elements.
         let Some(session) = io.connections.session(connection_id) else { return };
         let (database, resp3) = (session.database, session.resp3);
-        let take = &local_take(command, args, &it, resp3);
+        let take = &local_take(command, args, &blocking, resp3);
         let answer = call.slot.and_then(|slot| take_on_fast_path(io, slot, database, take, 0));
         match answer.as_deref().map(TakeAnswer::parse) {
             Some(TakeAnswer::Found { expiry, reply }) => {
                 io.connections.send_reply(connection_id, |out| out.raw(reply));
-                let popped = call.slot.and_then(|at| Popped::new(&it, at, database, expiry, reply));
+                let popped =
+                    call.slot.and_then(|at| Popped::new(&blocking, at, database, expiry, reply));
                 return Returns::keep_until_sent(io.connections, connection_id, popped);
             }
             Some(TakeAnswer::Error(reply)) => {
@@ -154,7 +161,7 @@ impl BlockedClients {
         }
 
         // Otherwise the client blocks, and a task takes from the leaders or waits there.
-        let runs = key_runs(&io.env.context.locator, &args, it.keys.clone(), database);
+        let runs = key_runs(&io.env.context.locator, &args, blocking.keys.clone(), database);
         if runs.len() > RUNS_MAX {
             return io.connections.send_error(connection_id, TOO_MANY_SLOTS_ERROR);
         }
@@ -164,7 +171,7 @@ impl BlockedClients {
             // Counted when it ends, but without its duration, which is no latency.
             (session.running_command, session.blocked, *is_blocked) = (None, Some(index), true);
         }
-        let mut call = BlockingCall::new(index, call, it, runs, database, resp3, io.now());
+        let mut call = BlockingCall::new(index, call, blocking, runs, database, resp3, io.now());
         answer.as_ref().inspect(|ids| call.record_last_ids(0, ids));
         self.waiters.insert(Waiter {
             has_several_runs: call.runs.len() > 1,
@@ -261,8 +268,8 @@ impl BlockedClients {
         self.acknowledgments.tick(io, &self.waiters, &self.returns);
         let changes = io.slots.routes.destination_change_count();
         if std::mem::replace(&mut self.destination_change_count, changes) != changes {
-            let waiters = self.waiters.iter().filter(|(_, it)| it.has_several_runs);
-            waiters.for_each(|(_, it)| io.tasks().wake(it.task));
+            let waiters = self.waiters.iter().filter(|(_, waiter)| waiter.has_several_runs);
+            waiters.for_each(|(_, waiter)| io.tasks().wake(waiter.task));
         }
         if self.waiters.capacity() > 4 * self.waiters.len().max(1024) {
             self.waiters.shrink_to_fit();

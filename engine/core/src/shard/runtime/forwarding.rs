@@ -88,7 +88,10 @@ impl Forwarder {
 
     /// The commands and tasks that have unanswered requests.
     pub(crate) fn commands(&self) -> BTreeSet<TaskId> {
-        self.requests.iter().map(|it| (it.reply_to.connection_id, it.reply_to.reply_seq)).collect()
+        self.requests
+            .iter()
+            .map(|request| (request.reply_to.connection_id, request.reply_to.reply_seq))
+            .collect()
     }
 
     /// Number of unanswered requests.
@@ -122,9 +125,9 @@ impl Forwarder {
     /// or an administrator waits for its end.
     pub(crate) fn renew(&mut self, node: NodeId, id: u64, now: Moment) -> bool {
         let timeout = self.requests.request_timeout;
-        let may_renew = |it: &&mut PendingRequest| {
-            it.sent_on_link().is_some_and(|to| to.0 == node)
-                && !self.earlier_commands.is_awaited(it.reply_to)
+        let may_renew = |request: &&mut PendingRequest| {
+            request.sent_on_link().is_some_and(|(to, _)| to == node)
+                && !self.earlier_commands.is_awaited(request.reply_to)
         };
         let Some(request) = self.requests.get_mut(id).filter(may_renew) else { return false };
         request.head.deadline =
@@ -280,8 +283,8 @@ impl Forwarder {
     /// be stale compared with what the client has read since. A step that takes locks is answered
     /// with `Lost` instead.
     fn retry_read(&mut self, connections: &mut Connections, env: &mut ShardEnv, id: u64) {
-        let step = self.requests.get(id).filter(|it| it.head.kind == Kind::Step);
-        if step.and_then(|it| Step::decode(&it.body)).is_some_and(|it| it.takes_locks())
+        let step = self.requests.get(id).filter(|request| request.head.kind == Kind::Step);
+        if step.and_then(|step| Step::decode(&step.body)).is_some_and(|step| step.takes_locks())
             && let Some(request) = self.cancel_request(env, id)
         {
             return connections.deliver(
@@ -322,7 +325,7 @@ impl ShardIo<'_> {
     /// Calls `send`, whose requests time out after `timeout` at the latest.
     pub(super) fn with_timeout(&mut self, timeout: Option<Duration>, send: impl FnOnce(&mut Self)) {
         let RequestTimeout(usual) = self.forwarder.requests.request_timeout;
-        self.forwarder.set_leader_wait(timeout.map_or(usual, |it| it.min(usual)));
+        self.forwarder.set_leader_wait(timeout.map_or(usual, |timeout| timeout.min(usual)));
         send(self);
         self.forwarder.set_leader_wait(usual);
     }
@@ -335,7 +338,7 @@ impl ShardIo<'_> {
         request: SlotRequest<'_>,
     ) -> bool {
         if let Some(session) =
-            self.connections.session(connection_id).filter(|it| it.replies.has_deferred())
+            self.connections.session(connection_id).filter(|session| session.replies.has_deferred())
         {
             session.pause = Pause::UntilAnswered;
             return false;
@@ -587,7 +590,7 @@ fn on_script_left_slot(
     }
     let session = connections.session(reply_to.connection_id);
     let pending = session.and_then(|session| session.replies.pending(reply_to.reply_seq));
-    let has_task = pending.is_none_or(|it| matches!(it.state, ReplyState::Task(_)));
+    let has_task = pending.is_none_or(|pending| matches!(pending.state, ReplyState::Task(_)));
     let answer =
         if has_task { StepAnswer::NeedsOtherSlots.encode() } else { PIPELINED_SCRIPT_ERROR };
     connections.deliver(&mut env.context, *reply_to, answer);

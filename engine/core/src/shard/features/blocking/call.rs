@@ -179,7 +179,7 @@ impl BlockingCall {
     /// Whether the ends that a BLMOVE names are valid.
     pub(super) fn has_valid_ends(&self) -> bool {
         let is_end =
-            |it: &[u8]| it.eq_ignore_ascii_case(b"left") || it.eq_ignore_ascii_case(b"right");
+            |word: &[u8]| word.eq_ignore_ascii_case(b"left") || word.eq_ignore_ascii_case(b"right");
         (3..self.args().len() - 1).all(|at| is_end(self.args().get(at)))
     }
 
@@ -256,7 +256,7 @@ impl BlockingCall {
         let (args, &Blocking { awaited, count, .. }) = (self.args(), &self.blocking);
         let operands: SmallVec<[_; 2]> =
             keys.clone().map(|key| self.blocking.operand(&args, key)).collect();
-        let keys = keys.clone().zip(&operands).map(|(key, it)| (args.get(key), &it[..]));
+        let keys = keys.clone().zip(&operands).map(|(key, operand)| (args.get(key), &operand[..]));
         let waited_micros = self.waited_micros(now);
         // A command that needs other slots would keep this one waiting for them. The `destination`
         // is that of a BLMOVE, or else the command's first key.
@@ -306,7 +306,8 @@ impl BlockingCall {
             for (at, id) in &ids {
                 words[*at] = id;
             }
-            let resolved = with_args(&encode_command(&words), |it| it.owned(&Lender::default()));
+            let resolved =
+                with_args(&encode_command(&words), |args| args.owned(&Lender::default()));
             self.args = resolved.expect("the command was just encoded");
         }
     }

@@ -121,8 +121,8 @@ fn peek<'a>(
             Ok(None) => None,
             Ok(Some(list)) if moves && list.collection_type() == Kind::List => {
                 let id = (slot, database, hash);
-                let reserved =
-                    standing.map_or(0, |it| it.waiters.reserved(id, bytes, Awaited::List));
+                let reserved = standing
+                    .map_or(0, |standing| standing.waiters.reserved(id, bytes, Awaited::List));
                 Some(list.len().saturating_sub(reserved))
             }
             // Every move must run, to get its error.

@@ -102,7 +102,10 @@ async fn take_in_order(call: &mut BlockingCall, runs: Vec<usize>) {
 pub(super) fn may_take(call: &BlockingCall) -> bool {
     let Some(client) = client(call) else { return false };
     with_shard(|shard| {
-        let user = shard.connections.get(client).and_then(|it| it.session.login.user.as_ref());
+        let user = shard
+            .connections
+            .get(client)
+            .and_then(|connection| connection.session.login.user.as_ref());
         user.is_none_or(|user| user.allows(call.command, &call.args()))
             && !is_paused(shard, call)
             && shard.env.context.read_only_error_for(call.command).is_none()
@@ -186,13 +189,18 @@ fn set_pops_in(call: &BlockingCall, slot: Option<Slot>) {
 
 pub(super) fn close_claim(claim: Option<ClaimId>, was_executed: bool) {
     if let Some(id) = claim {
-        with_messaging(|it, shard| it.blocked.claims.close(shard.tasks(), id, was_executed));
+        with_messaging(|messaging, shard| {
+            messaging.blocked.claims.close(shard.tasks(), id, was_executed)
+        });
     }
 }
 
 pub(super) async fn until_closed(call: &BlockingCall, claims: &[ClaimId]) {
-    let is_open =
-        |id| with_messaging(|it, shard| it.blocked.claims.wake_after(id, shard.tasks().running));
+    let is_open = |id| {
+        with_messaging(|messaging, shard| {
+            messaging.blocked.claims.wake_after(id, shard.tasks().running)
+        })
+    };
     for id in claims.iter().rev() {
         while may_take(call) && is_open(*id) {
             wait::until_woken(Moment::NEVER).await;
@@ -286,8 +294,8 @@ async fn learn_outcome(
         let cause = cause_of(&answer);
         // A refused repeat says nothing about the first attempt.
         let is_refused = mode != TakeMode::First
-            && cause.is_some_and(|it| {
-                it.is_temporary_refusal() || it == Cause::Refused(Reason::TooLong)
+            && cause.is_some_and(|cause| {
+                cause.is_temporary_refusal() || cause == Cause::Refused(Reason::TooLong)
             });
         // It has popped in a batch that may abort. Unlike a lost take, it cannot arrive late.
         let is_in_batch = StepAnswer::Running.is(&answer);
@@ -382,7 +390,7 @@ async fn move_across_slots(call: &mut BlockingCall, wait: u64) {
     if is_busy && task::now().moment < call.timeout_at() {
         // The list may have elements, so a WAIT could end in a wrong timeout.
         call.runs[0].wait = WaitState::Woken(wait);
-    } else if !answer.as_deref().is_ok_and(|it| value::bulk(it).is_none()) {
+    } else if !answer.as_deref().is_ok_and(|reply| value::bulk(reply).is_none()) {
         reply(call, &into_reply(answer));
     }
 }
@@ -456,7 +464,8 @@ fn end_of_wait(io: &ShardIo<'_>, call: &BlockingCall, client: ConnectionId) -> O
     let user = session.login.user.as_ref();
     if call.must_close || context.shutdown_began_at.is_some() || is_paused(io, call) {
         Some(EndOfWait::Shutdown)
-    } else if let Some(denial) = user.and_then(|it| it.check(call.command, &call.args()).err()) {
+    } else if let Some(denial) = user.and_then(|user| user.check(call.command, &call.args()).err())
+    {
         context.own_shared_counters().calls.count_rejected(call.command.number);
         Some(EndOfWait::Denied(deny(context, session, denial).into()))
     } else if let Some(error) = context.read_only_error_for(call.command) {
@@ -489,7 +498,9 @@ async fn until_unpaused(call: &mut BlockingCall) {
 
 /// Waits while the node has no lease on its users, since the client's user may be deleted.
 async fn until_user_is_confirmed(call: &BlockingCall) {
-    while with_messaging(|it, _| it.pushes_held_until.is_some()) && client(call).is_some() {
+    while with_messaging(|messaging, _| messaging.pushes_held_until.is_some())
+        && client(call).is_some()
+    {
         wait::until_woken(Moment::NEVER).await;
     }
 }

@@ -95,7 +95,8 @@ impl Acknowledgments {
         let now = io.now();
         if now.since(self.last_pass) >= PASS_INTERVAL && self.due.is_empty() {
             let undelivered = LazyCell::new(|| {
-                let earlier = waiters.iter().flat_map(|(_, it)| &it.earlier_pops).map(|it| it.slot);
+                let earlier =
+                    waiters.iter().flat_map(|(_, waiter)| &waiter.earlier_pops).map(|pop| pop.slot);
                 earlier
                     .chain(returns.slots())
                     .chain(unsent_slots(io.connections))
@@ -103,7 +104,7 @@ impl Acknowledgments {
             });
             let may_hold_elements = |&(slot, id): &(Slot, ReceiptId)| {
                 let ReceiptId::Pop(waiter) = id else { return false };
-                waiters.get(waiter as usize).is_some_and(|it| it.pops_in == Some(slot))
+                waiters.get(waiter as usize).is_some_and(|waiter| waiter.pops_in == Some(slot))
                     || undelivered.contains(&slot)
             };
             let due =
@@ -130,7 +131,9 @@ async fn send_due() {
         let request = Internal::Forget { receipt, number }.to(slot, Database::SYSTEM);
         if call::slot(request).await.is_err() {
             let until = task::now().moment + SHORT_ANSWER_DELAY;
-            with_messaging(|it, _| it.blocked.acknowledgments.postpone(slot, id, number, until));
+            with_messaging(|messaging, _| {
+                messaging.blocked.acknowledgments.postpone(slot, id, number, until)
+            });
         }
     }
     with_messaging(|messaging, _| messaging.blocked.acknowledgments.task_count -= 1);

@@ -52,7 +52,11 @@ pub(crate) fn overdue_readers(connections: &Connections, context: &Context) -> V
     if !is_stopping && !is_read_only {
         return Vec::new();
     }
-    connections.iter().filter(|it| it.session.unsent_pops.is_some()).map(|it| it.id).collect()
+    connections
+        .iter()
+        .filter(|connection| connection.session.unsent_pops.is_some())
+        .map(|connection| connection.id)
+        .collect()
 }
 
 /// The number of pops whose replies are in the outboxes of clients.
@@ -62,8 +66,9 @@ pub(crate) fn unsent_pop_count(connections: &Connections) -> usize {
 
 /// The slot of each of those pops.
 pub(super) fn unsent_slots(connections: &Connections) -> impl Iterator<Item = Slot> {
-    let unsent = connections.iter().filter_map(|it| it.session.unsent_pops.as_ref());
-    unsent.flat_map(|it| &it.pops).map(|(_, popped)| popped.slot)
+    let unsent =
+        connections.iter().filter_map(|connection| connection.session.unsent_pops.as_ref());
+    unsent.flat_map(|unsent| &unsent.pops).map(|(_, popped)| popped.slot)
 }
 
 /// What is needed to undo a pop.
@@ -111,7 +116,7 @@ impl Popped {
         if let count @ 1.. = fitting.count() {
             let earlier: Vec<Self> = queue.drain(..count).rev().collect();
             let mut words = key_and_elements(&latest.reply);
-            let elements = earlier.iter().flat_map(|it| key_and_elements(&it.reply).split_off(1));
+            let elements = earlier.iter().flat_map(|pop| key_and_elements(&pop.reply).split_off(1));
             words.splice(1..1, elements);
             latest.reply = encode_command(&words);
         }
@@ -157,8 +162,12 @@ pub(super) struct Returns {
 
 impl Returns {
     /// Remembers a pop whose reply was just appended to the client's outbox.
-    pub(super) fn keep_until_sent(all: &mut Connections, client: ConnectionId, it: Option<Popped>) {
-        if let (Some(client), Some(popped)) = (all.get_mut(client), it)
+    pub(super) fn keep_until_sent(
+        all: &mut Connections,
+        client: ConnectionId,
+        popped: Option<Popped>,
+    ) {
+        if let (Some(client), Some(popped)) = (all.get_mut(client), popped)
             && let bytes @ 1.. = client.outbox.unsent_bytes()
         {
             let unsent = client.session.unsent_pops.get_or_insert_default();
@@ -192,7 +201,7 @@ impl Returns {
     pub(super) fn observe_members(&mut self, members: &Members) {
         // The features are those of the live members, and an old one may only be cut off.
         self.has_old_member = !members.supports(KEPT_RECEIPTS)
-            || self.has_old_member && members.nodes.iter().any(|it| !it.state.is_live());
+            || self.has_old_member && members.nodes.iter().any(|node| !node.state.is_live());
     }
 
     /// The next pops to undo at a destination, and their number. `None` ends its task.
@@ -207,7 +216,11 @@ impl Returns {
 }
 
 async fn undo_all(destination: Destination) {
-    let next = || with_messaging(|it, _| it.blocked.returns.next(&destination, task::now().wall));
+    let next = || {
+        with_messaging(|messaging, _| {
+            messaging.blocked.returns.next(&destination, task::now().wall)
+        })
+    };
     while let Some((popped, number)) = next() {
         undo(&popped, ReceiptId::Return(number)).await;
     }

@@ -88,8 +88,11 @@ enum Decision {
 /// The first attempt of a pop in several slots. Returns false if the client must search alone.
 pub(super) async fn try_pop(call: &mut BlockingCall) -> bool {
     let id = group_of(call);
-    let is_contended =
-        |id| with_messaging(|it, _| it.blocked.groups.get(&id).is_some_and(|it| it.is_contended));
+    let is_contended = |id| {
+        with_messaging(|messaging, _| {
+            messaging.blocked.groups.get(&id).is_some_and(|group| group.is_contended)
+        })
+    };
     if may_take(call) && !id.is_some_and(is_contended) {
         take(call, 0, None).await;
     }
@@ -132,7 +135,7 @@ fn join(call: &BlockingCall, id: GroupId, is_contended: bool) -> Arc<OnceLock<De
     let member = Member {
         waiter: call.index,
         args: call.args.clone(),
-        keys: call.runs.iter().flat_map(|it| it.keys.clone().map(|at| (at, it.slot))).collect(),
+        keys: call.runs.iter().flat_map(|run| run.keys.clone().map(|at| (at, run.slot))).collect(),
         count: call.blocking.count,
         undecided_rounds: 0,
         decision: Arc::clone(&decision),
@@ -149,13 +152,15 @@ fn join(call: &BlockingCall, id: GroupId, is_contended: bool) -> Arc<OnceLock<De
 }
 
 fn with_group<R>(id: GroupId, access: impl FnOnce(&mut Group) -> R) -> R {
-    with_messaging(|it, _| access(it.blocked.groups.get_mut(&id).expect("its task removes it")))
+    with_messaging(|messaging, _| {
+        access(messaging.blocked.groups.get_mut(&id).expect("its task removes it"))
+    })
 }
 
 async fn run_rounds(id: GroupId) {
     let GroupId { database, lowest_slot: slot, .. } = id;
-    while with_group(id, |it| !it.waiting.is_empty()) {
-        if with_group(id, |it| it.is_contended) {
+    while with_group(id, |group| !group.waiting.is_empty()) {
+        if with_group(id, |group| group.is_contended) {
             // Otherwise each competing shard would hold some keys, and none could skip many.
             let lock = ShardQuery::send(Question::LockRounds, database, &[slot], |_| Vec::new());
             let mut lock = lock.complete_within(LOCK_TIME).await;
@@ -177,16 +182,17 @@ async fn run_round(id: GroupId, has_lock: bool) {
     let members = with_group(id, Group::admit);
     let (keys, mut demands) = distinct_keys(&members);
     let mut query = ask(Question::Peek, id, &keys).await;
-    let counts_in = |it: &ShardQuery| (0..keys.len()).map(|at| it.count(at)).collect::<Vec<_>>();
+    let counts_in =
+        |query: &ShardQuery| (0..keys.len()).map(|at| query.count(at)).collect::<Vec<_>>();
     let first = counts_in(&query);
     let mut plan = Plan::new(&demands, &first, &first);
     // The keys that another shard's round is emptying have no count.
     let is_contended = plan.skipped_keys.len() >= SKIPPED_KEYS_TO_HOLD.get()
         || !has_lock && plan.has_undecided() && !plan.has_takes();
     let holds = has_lock && !plan.skipped_keys.is_empty();
-    with_group(id, |it| it.is_contended = is_contended);
+    with_group(id, |group| group.is_contended = is_contended);
     if is_contended && !has_lock && query.lost_time().is_zero() {
-        return with_group(id, |it| it.put_back(members));
+        return with_group(id, |group| group.put_back(members));
     }
 
     // A second peek confirms that each member's earlier keys are empty after its chosen key had
@@ -195,7 +201,9 @@ async fn run_round(id: GroupId, has_lock: bool) {
         query = ask(if holds { Question::Hold } else { Question::Peek }, id, &keys).await;
         // No member may count on the take of a client that has gone.
         for (member, demand) in members.iter().zip(&mut demands) {
-            if with_messaging(|it, _| it.blocked.waiters[member.waiter].client.is_none()) {
+            if with_messaging(|messaging, _| {
+                messaging.blocked.waiters[member.waiter].client.is_none()
+            }) {
                 demand.keys.clear();
             }
         }
@@ -217,7 +225,7 @@ async fn run_round(id: GroupId, has_lock: bool) {
             takes.until_ended(ANSWER_TIMEOUT).await;
         }
     } else {
-        with_group(id, |it| it.put_back(members));
+        with_group(id, |group| group.put_back(members));
         let_search_alone(id);
     }
     query.close();
@@ -226,7 +234,7 @@ async fn run_round(id: GroupId, has_lock: bool) {
 /// Keeps the members of later rounds from waiting for a slow leader.
 fn let_search_alone(id: GroupId) {
     Path::RoundGivesUp.count();
-    for member in with_group(id, |it| std::mem::take(&mut it.waiting)) {
+    for member in with_group(id, |group| std::mem::take(&mut group.waiting)) {
         member.decide(Decision::SearchAlone);
     }
 }
@@ -291,7 +299,7 @@ fn apply(
             Choice::Undecided => member.decide(Decision::SearchAlone),
         }
     }
-    with_group(id, |it| it.put_back(kept));
+    with_group(id, |group| group.put_back(kept));
     takes
 }
 
@@ -315,6 +323,8 @@ impl Member {
     fn decide(&self, decision: Decision) {
         debug_assert!(self.decision.get().is_none(), "a member gets one decision");
         self.decision.get_or_init(|| decision);
-        with_messaging(|it, shard| shard.tasks().wake(it.blocked.waiters[self.waiter].task));
+        with_messaging(|messaging, shard| {
+            shard.tasks().wake(messaging.blocked.waiters[self.waiter].task)
+        });
     }
 }

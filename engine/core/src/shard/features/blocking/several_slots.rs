@@ -200,7 +200,8 @@ fn skip_if_claimed(
         let moving =
             if call.pops() { 0 } else { messaging.blocked.claims.open_before((keys, first)) };
         let count = count.saturating_sub(moving);
-        let is_claimed = claims().fold(count, |left, (_, it)| left.saturating_sub(it)) == 0;
+        let is_claimed =
+            claims().fold(count, |left, (_, claimed)| left.saturating_sub(claimed)) == 0;
         if is_claimed {
             skipped.extend(claims().map(|(id, _)| id));
         }
@@ -211,8 +212,8 @@ fn skip_if_claimed(
 fn claim(call: &BlockingCall, run: usize) -> ClaimId {
     // A pop takes from only one key, which may have just one of the run's elements.
     let count = if call.runs[run].keys.len() == 1 { call.blocking.count } else { 1 };
-    with_messaging(|it, shard| {
-        it.blocked.claims.add(call.hash_of_run(run, &shard.env.context.hasher), count)
+    with_messaging(|messaging, shard| {
+        messaging.blocked.claims.add(call.hash_of_run(run, &shard.env.context.hasher), count)
     })
 }
 

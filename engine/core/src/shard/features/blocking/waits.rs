@@ -46,8 +46,8 @@ fn send_shared(call: &mut BlockingCall) {
     for (to, positions) in groups.into_iter().filter(|(_, positions)| positions.len() > 1) {
         let runs: Vec<_> = positions.into_iter().map(|at| due[at]).collect();
         let shared = runs.iter().map(|run| &call.runs[*run]);
-        let slots = shared.clone().flat_map(|it| it.keys.clone().map(|_| it.slot)).collect();
-        let command = call.encode_with_keys(shared.flat_map(|it| it.keys.clone()));
+        let slots = shared.clone().flat_map(|wait| wait.keys.clone().map(|_| wait.slot)).collect();
+        let command = call.encode_with_keys(shared.flat_map(|wait| wait.keys.clone()));
         let question = Question::Wait { waited_micros: call.waited_micros(now) };
         let query = SlotQuery::new(question, call.database, slots, command);
         if let Some(request) = shard_query::send(SHARED_TAG, Target::Shard(to), query) {
@@ -85,7 +85,9 @@ pub(super) fn check_routes(call: &mut BlockingCall) {
     for index in (0..call.shared_waits.len()).rev() {
         let SharedWait { request, node, .. } = call.shared_waits[index];
         let leader = |slot| with_shard(|shard| leader_of(shard.slots, &shard.env.context, slot));
-        remove_runs(call, request, WaitState::DUE, |it| !it.is_woken() && leader(it.slot) != node);
+        remove_runs(call, request, WaitState::DUE, |wait| {
+            !wait.is_woken() && leader(wait.slot) != node
+        });
     }
 }
 
@@ -93,7 +95,7 @@ pub(super) fn check_routes(call: &mut BlockingCall) {
 /// only with the take of the run that it has woken.
 pub(super) fn end_for_take(call: &mut BlockingCall, run: usize) -> u64 {
     let id = call.runs[run].wait_id();
-    if let Some(index) = call.shared_waits.iter().position(|it| it.request == id) {
+    if let Some(index) = call.shared_waits.iter().position(|wait| wait.request == id) {
         if !call.runs[run].is_woken() {
             return 0;
         }
@@ -124,7 +126,7 @@ pub(super) fn on_unreachable(call: &mut BlockingCall, run: usize) {
     let (id, lost) = (end_for_take(call, run), WaitState::NotSent(retry_time(task::now().moment)));
     with_shard(|shard| shard.cancel(id));
     let (shared, keys) = (call.runs[run].wait_id(), call.runs[run].keys.clone());
-    remove_runs(call, shared, lost, |it| it.keys == keys);
+    remove_runs(call, shared, lost, |wait| wait.keys == keys);
     call.runs[run].wait = lost;
 }
 
@@ -146,7 +148,9 @@ fn remove_runs(
     state: WaitState,
     matches: impl Fn(&KeyRun) -> bool,
 ) {
-    let Some(index) = call.shared_waits.iter().position(|it| it.request == request) else { return };
+    let Some(index) = call.shared_waits.iter().position(|wait| wait.request == request) else {
+        return;
+    };
     let runs = &mut call.shared_waits[index].runs;
     for run in runs.extract_if(.., |run| matches(&call.runs[*run])).collect::<Vec<_>>() {
         call.runs[run].wait = state;

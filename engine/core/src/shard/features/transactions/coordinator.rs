@@ -127,7 +127,10 @@ impl<'a> Program<'a> {
     }
 
     fn scripts(&self) -> impl Iterator<Item = &'a QueuedCommand> {
-        self.commands.iter().copied().filter(|it| matches!(it.command.place, Place::Script(_)))
+        self.commands
+            .iter()
+            .copied()
+            .filter(|queued| matches!(queued.command.place, Place::Script(_)))
     }
 
     fn calls_function(&self) -> bool {
@@ -245,7 +248,7 @@ pub(crate) fn only_slot(locator: &Locator, queued: &QueuedCommand) -> Option<Slo
     slot.filter(|_| {
         command.cross_slot() != Some(CrossSlotPlan::Sort)
             || !queued
-                .with_args(|it| cross_slot::sorts_across_slots(locator, command, it, database))
+                .with_args(|args| cross_slot::sorts_across_slots(locator, command, args, database))
     })
 }
 
@@ -255,8 +258,9 @@ pub(crate) fn shared_slot<'a>(
     commands: impl Iterator<Item = &'a QueuedCommand>,
     watched: &[WatchedKey],
 ) -> Option<Slot> {
-    let mut slots =
-        commands.map(|it| only_slot(locator, it)).chain(watched.iter().map(|key| Some(key.slot)));
+    let mut slots = commands
+        .map(|queued| only_slot(locator, queued))
+        .chain(watched.iter().map(|key| Some(key.slot)));
     slots.next()?.filter(|slot| slots.all(|other| other == Some(*slot)))
 }
 

@@ -65,7 +65,7 @@ pub(crate) fn can_exec_at_once(
     let mut commands = commands_for_slots(queue, known);
     let used = commands.clone().map(|queued| (queued.slot.unwrap_or_default(), queued.database));
     let used = used.chain(watched.iter().map(|key| (key.slot, key.database)));
-    commands.all(|it| is_single_slot_command(&env.context.locator, it))
+    commands.all(|queued| is_single_slot_command(&env.context.locator, queued))
         && can_run_at_once(slots, env, used)
 }
 
@@ -107,7 +107,7 @@ fn commands_for_slots<'a>(
 
 /// The reply to the command at `position` in the queue, if it is among the `known` ones.
 pub(crate) fn known_reply(known: &[QueueIndexAndReply], position: usize) -> Option<&[u8]> {
-    Some(&known[known.binary_search_by_key(&position, |it| it.0).ok()?].1)
+    Some(&known[known.binary_search_by_key(&position, |(at, _)| *at).ok()?].1)
 }
 
 /// Builds the coordinator for one transaction of `client`, without starting it.

@@ -115,7 +115,7 @@ impl Exec {
             add_publishes(
                 &mut steps,
                 publishes,
-                watched.first().map_or_else(any_slot, |it| it.slot),
+                watched.first().map_or_else(any_slot, |key| key.slot),
             );
         }
         let part_count = steps.iter().map(|step| {
@@ -253,7 +253,10 @@ pub(super) fn unit_request<'a>(
     commands: impl Iterator<Item = &'a QueuedCommand> + Clone,
 ) -> SlotRequest<'static> {
     // The highest database decides the memory check, and whether every member can read the request.
-    let all = commands.clone().map(|it| it.database).chain(watched.clone().map(|it| it.database));
+    let all = commands
+        .clone()
+        .map(|queued| queued.database)
+        .chain(watched.clone().map(|key| key.database));
     let database = all.max().unwrap_or_default();
     let (mut body, mut current) = (Vec::new(), database);
     let mut add = |database: Database, bytes: &[u8]| {
@@ -265,7 +268,8 @@ pub(super) fn unit_request<'a>(
     for WatchedKey { key, database, version, .. } in watched {
         add(*database, &Internal::Expect { key, version: version.packed() }.encode());
     }
-    let (kind, is_write) = (RequestKind::Unit, commands.clone().any(|it| it.command.is_write()));
+    let (kind, is_write) =
+        (RequestKind::Unit, commands.clone().any(|queued| queued.command.is_write()));
     commands.for_each(|queued| add(queued.database, &queued.encoded_resp));
     SlotRequest { task_part_id: 0, slot, database, kind, is_write, body: body.into() }
 }
@@ -342,8 +346,8 @@ mod tests {
         let queue = vec![incr(b"a"), incr(b"b")];
         let mut task = Exec::new(queue, watched, vec![], BTreeMap::new(), |_| None).into_task(None);
         assert_eq!(task.resume(None, Now::default(), false).requests.len(), answers.len());
-        let events = (0..).zip(answers).map(|(part, it)| {
-            Event::Answer(part, Cause::decode(it.as_bytes()).result(it.as_bytes().into()))
+        let events = (0..).zip(answers).map(|(part, answer)| {
+            Event::Answer(part, Cause::decode(answer.as_bytes()).result(answer.as_bytes().into()))
         });
         String::from_utf8(into_reply(task.resume(events, Now::default(), false).reply.unwrap()))
             .unwrap()
@@ -352,8 +356,8 @@ mod tests {
     #[test]
     fn after_a_disconnect_exec_skips_multi_slot_reads_and_still_writes() {
         let queue = vec![incr(b"a"), queued(&[b"MGET", b"x", b"y"], None), incr(b"b")];
-        let exec = Exec::new(queue, vec![], vec![], BTreeMap::new(), |it| {
-            multi_key_task(Locator::default(), it, 99)
+        let exec = Exec::new(queue, vec![], vec![], BTreeMap::new(), |queued| {
+            multi_key_task(Locator::default(), queued, 99)
         });
         let mut task = exec.into_task(None);
         assert_eq!(task.on_disconnect(), OnDisconnect::Continue);

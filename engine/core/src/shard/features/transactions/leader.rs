@@ -118,6 +118,7 @@ impl Participant<'_> {
             Step::Prepare { id, .. } | Step::Validate { id, .. } => Some(id),
             _ => None,
         };
+        // These two steps store the writes, so they are the last at which the slot can refuse.
         if let Step::Prepare { id, .. } | Step::Commit { id, .. } = step {
             self.serve_woken_clients(id);
             if let Some(error) = self.write_refusal(id) {
@@ -130,6 +131,7 @@ impl Participant<'_> {
         {
             return;
         }
+        // The steps that run commands or wait have answers of their own.
         let answer = match (step, fault) {
             (Step::Run(run), _) => return self.answer_run(head.database, &run, requester),
             (Step::Replace(replace), _) => return self.answer_replace(&replace, requester),
@@ -205,6 +207,8 @@ impl Participant<'_> {
                 let is_prepared = self.prepare(id, step_count, decision_slot);
                 if is_prepared { (Done, Durability::Synced) } else { LOST_ANSWER }
             }
+            // A slot that was only read can unlock now: the attempt has all its locks, and takes no
+            // further one. Fewer steps than `step_count` mean that a failover has lost some.
             Step::Validate { id, step_count, syncs } => match self.end_attempt(id) {
                 Some(holder) if holder.steps.len() == step_count as usize => {
                     let durability =
@@ -244,7 +248,7 @@ impl Participant<'_> {
             }
             Step::Forget(id) => {
                 self.locks().decisions.retain(|decision| decision.id != id);
-                self.mutate(|it| stored::remove_decision(it, id));
+                self.mutate(|keyspace| stored::remove_decision(keyspace, id));
                 (Done, Durability::None)
             }
             Step::Try(_)
@@ -292,7 +296,7 @@ impl Participant<'_> {
         let Some(holder) = self.unlock(id) else { return };
         self.undo_uses(&holder.savepoints);
         if holder.decision_slot.is_some() {
-            self.mutate(|it| stored::remove_intent(it, id));
+            self.mutate(|keyspace| stored::remove_intent(keyspace, id));
         }
     }
 
@@ -300,9 +304,10 @@ impl Participant<'_> {
         self.remove_empty_intent(id);
         // Other locks without an intent come from a late step.
         if !self.is_publishing(id)
-            && let Some(holder) = self.end_attempt(id).filter(|it| it.decision_slot.is_some())
+            && let Some(holder) =
+                self.end_attempt(id).filter(|holder| holder.decision_slot.is_some())
         {
-            self.apply_writes(holder, |it| stored::remove_intent(it, id));
+            self.apply_writes(holder, |keyspace| stored::remove_intent(keyspace, id));
         }
         Done
     }
@@ -317,7 +322,8 @@ impl Participant<'_> {
     }
 
     fn has_decision(&self, id: AttemptId) -> bool {
-        Locks::of(&self.replicas.local_slots[self.slot_index]).is_some_and(|it| it.has_decision(id))
+        Locks::of(&self.replicas.local_slots[self.slot_index])
+            .is_some_and(|locks| locks.has_decision(id))
     }
 
     /// Whether an attempt has ended here, and only waits for its messages.
@@ -354,9 +360,9 @@ impl Participant<'_> {
         stored::require_format_for_intent(self.replicas, &intent);
         // `Commit` follows this step, so it cannot run in an earlier era than the route's.
         let era = self.env.context.is_cache().then(|| self.replicas.routes.get(decision_slot).era);
-        self.mutate(|it| {
-            stored::put_intent(it, id, &intent);
-            era.inspect(|era| stored::put_decision_era(it, id, *era));
+        self.mutate(|keyspace| {
+            stored::put_intent(keyspace, id, &intent);
+            era.inspect(|era| stored::put_decision_era(keyspace, id, *era));
         });
         true
     }
@@ -371,11 +377,11 @@ impl Participant<'_> {
         }
         self.replicas.feed.disk.iter_mut().for_each(|disk| disk.wal.require_transactions_format());
         let is_staged = holder.is_staged();
-        self.apply_writes(holder, |it| {
+        self.apply_writes(holder, |keyspace| {
             if is_staged {
-                stored::remove_intent(it, id);
+                stored::remove_intent(keyspace, id);
             }
-            stored::put_decision(it, id, &prepared);
+            stored::put_decision(keyspace, id, &prepared);
         });
         self.locks().decisions.push(Decision { id, prepared, active_at });
         Durability::Synced
@@ -431,7 +437,7 @@ impl Participant<'_> {
     /// Why an attempt cannot store its writes, if so. A full disk still takes deletions.
     fn write_refusal(&mut self, id: AttemptId) -> Option<&'static str> {
         let fault = self.replicas.disk_fault(self.env, self.slot);
-        let fault = fault.filter(|it| *it != DiskFault::Full || !self.only_deletes(id));
+        let fault = fault.filter(|fault| *fault != DiskFault::Full || !self.only_deletes(id));
         fault.map(DiskFault::text).or_else(|| self.replicas.read_only_error(&self.env.context))
     }
 
@@ -463,13 +469,13 @@ impl Participants {
         for slot in replicas.locked_slots.take() {
             let slot_index = replicas.slot_index(slot);
             let transition = &mut replicas.local_slots[slot_index].transition_state;
-            let Some(locks) = Locks::of_mut(transition).filter(|it| !it.is_empty()) else {
+            let Some(locks) = Locks::of_mut(transition).filter(|locks| !locks.is_empty()) else {
                 continue;
             };
             locked_count += u64::from(!locks.holders.is_empty());
 
             self.record_bytes +=
-                locks.holders.iter().map(|it| it.writes.records.len()).sum::<usize>();
+                locks.holders.iter().map(|holder| holder.writes.records.len()).sum::<usize>();
             list_unresolved(locks, slot, now, &mut unresolved);
             let abandoned = locks.holders.iter().filter(|holder| is_abandoned(holder, env));
             let abandoned: Vec<_> = abandoned.map(|holder| holder.id).collect();

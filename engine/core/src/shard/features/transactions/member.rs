@@ -62,36 +62,42 @@ impl Member {
 
     /// Whether all its commands run in one round.
     pub(super) fn is_simple(&self, locator: &Locator) -> bool {
-        self.commands.iter().all(|it| is_simple(locator, it))
+        self.commands.iter().all(|queued| is_simple(locator, queued))
     }
 
     /// The slots of its single-slot commands and watched keys, with repetitions.
     pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
-        self.commands.iter().filter_map(|it| it.slot).chain(self.watched.iter().map(|it| it.slot))
+        self.commands
+            .iter()
+            .filter_map(|queued| queued.slot)
+            .chain(self.watched.iter().map(|key| key.slot))
     }
 
     pub(super) fn written_slots(&self) -> impl Iterator<Item = Slot> {
-        self.commands.iter().filter(|it| it.command.is_write()).filter_map(|it| it.slot)
+        self.commands
+            .iter()
+            .filter(|queued| queued.command.is_write())
+            .filter_map(|queued| queued.slot)
     }
 
     pub(super) fn writes(&self) -> bool {
-        self.commands.iter().any(|it| it.command.is_write())
+        self.commands.iter().any(|queued| queued.command.is_write())
     }
 
     /// Its slot, unless it has several.
     pub(super) fn slot(&self) -> Option<Slot> {
-        if self.leaves_slot || self.commands.iter().any(|it| it.slot.is_none()) {
+        if self.leaves_slot || self.commands.iter().any(|queued| queued.slot.is_none()) {
             return None;
         }
         self.slots().next().filter(|first| self.slots().all(|slot| slot == *first))
     }
 
     pub(super) fn script(&self) -> Option<&QueuedCommand> {
-        self.commands.first().filter(|it| matches!(it.command.place, Place::Script(_)))
+        self.commands.first().filter(|queued| matches!(queued.command.place, Place::Script(_)))
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.commands.iter().map(|it| it.encoded_resp.len()).sum()
+        self.commands.iter().map(|queued| queued.encoded_resp.len()).sum()
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
@@ -107,7 +113,7 @@ pub(super) fn qualifies<'a>(
 ) -> bool {
     size(commands.clone(), watched) <= MEMBER_BYTES_MAX
         && can_be_submitted(commands.clone(), watched)
-        && commands.all(|it| is_simple(locator, it))
+        && commands.all(|queued| is_simple(locator, queued))
 }
 
 pub(super) fn is_simple(locator: &Locator, queued: &QueuedCommand) -> bool {
@@ -124,12 +130,12 @@ pub(super) fn can_be_submitted<'a>(
     use Place::{Across, Script, Slot, Split};
     let Some(database) = commands.clone().next().map(|first| first.database) else { return false };
     watched.iter().all(|key| key.database == database)
-        && commands.all(|it| {
-            (matches!(it.command.place, Slot(_) | Split(..) | Across(_) | Script(_))
-                || is_publish(it.command))
-                && it.database == database
-                && !it.command.flags.contains(Flags::SWAPS_DATABASES)
-                && it.precomputed_reply.is_empty()
+        && commands.all(|queued| {
+            (matches!(queued.command.place, Slot(_) | Split(..) | Across(_) | Script(_))
+                || is_publish(queued.command))
+                && queued.database == database
+                && !queued.command.flags.contains(Flags::SWAPS_DATABASES)
+                && queued.precomputed_reply.is_empty()
         })
 }
 
@@ -142,7 +148,10 @@ pub(super) fn size<'a>(
     commands: impl Iterator<Item = &'a QueuedCommand>,
     watched: &[WatchedKey],
 ) -> usize {
-    commands.map(|it| it.encoded_resp.len()).chain(watched.iter().map(|it| it.key.len())).sum()
+    commands
+        .map(|queued| queued.encoded_resp.len())
+        .chain(watched.iter().map(|key| key.key.len()))
+        .sum()
 }
 
 /// The slots of the keys that a transaction names, in their order and with repetitions.
@@ -152,11 +161,11 @@ pub(super) fn known_slots<'a>(
     watched: &[WatchedKey],
 ) -> Vec<Slot> {
     let mut slots = Vec::new();
-    for it in commands {
-        match it.slot {
+    for queued in commands {
+        match queued.slot {
             Some(slot) => slots.push(slot),
-            None => it.with_args(|args| {
-                slots.extend(slots_of_keys(locator, it.database, it.command, args));
+            None => queued.with_args(|args| {
+                slots.extend(slots_of_keys(locator, queued.database, queued.command, args));
             }),
         }
     }

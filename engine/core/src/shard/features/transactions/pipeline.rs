@@ -64,7 +64,7 @@ impl PipelineBatch {
                 // A script without declared keys starts when it is dispatched.
                 let keys = declared_keys(call.args.get(2), call.args.len());
                 !is_queued
-                    && (call.slot.is_some() || keys.is_ok_and(|it| !it.is_empty()))
+                    && (call.slot.is_some() || keys.is_ok_and(|keys| !keys.is_empty()))
                     && call.slot.zip(self.last_slot).is_none_or(|(own, last)| own == last)
             }
             _ => is_queued && is_publish(call.command),
@@ -84,7 +84,7 @@ impl PipelineBatch {
 /// Makes the transaction of an EXEC a member.
 pub(crate) fn add_transaction(io: &mut ShardIo<'_>, call: &Invocation<'_>) {
     if let Some(queued) =
-        io.connections.session(call.connection_id).and_then(|it| it.transaction.take())
+        io.connections.session(call.connection_id).and_then(|session| session.transaction.take())
     {
         add(io, call.connection_id, Member { commands: queued.commands, ..Member::default() });
         io.connections.update_charge(call.connection_id);
@@ -94,7 +94,8 @@ pub(crate) fn add_transaction(io: &mut ShardIo<'_>, call: &Invocation<'_>) {
 /// Makes a script that has its text and its caller a member. Returns false if it cannot be one.
 pub(crate) fn add_script(io: &mut ShardIo<'_>, call: &Invocation<'_>) -> bool {
     let Invocation { connection_id, resp_bytes, .. } = *call;
-    let Some(session) = io.connections.get(connection_id).map(|it| &it.session) else {
+    let Some(session) = io.connections.get(connection_id).map(|connection| &connection.session)
+    else {
         return false;
     };
     if !can_add(&io.env.context, session, call, resp_bytes.len())
@@ -133,7 +134,9 @@ pub(super) fn can_add(
         && session.pushes.is_none()
         && bytes <= MEMBER_BYTES_MAX
         && match &session.batch {
-            Some(it) => it.members.len() < BATCH_MEMBERS_MAX && it.bytes + bytes <= BATCH_BYTES_MAX,
+            Some(batch) => {
+                batch.members.len() < BATCH_MEMBERS_MAX && batch.bytes + bytes <= BATCH_BYTES_MAX
+            }
             None => session.replies.is_empty() && has_successor() == Some(true),
         }
 }
@@ -145,7 +148,10 @@ pub(super) fn has_space(budget: &ClientMemoryBudget) -> bool {
 
 fn add(io: &mut ShardIo<'_>, connection_id: ConnectionId, member: Member) {
     let Connections { table, task_queue, .. } = io.connections;
-    let Some(session) = table.get_mut(connection_id).map(|it| &mut *it.session) else { return };
+    let Some(session) = table.get_mut(connection_id).map(|connection| &mut *connection.session)
+    else {
+        return;
+    };
     let reply_seq = session.reserve_reply(&mut io.env.context, ReplyState::Waiting, None);
     let batch = session.batch.get_or_insert_with(|| {
         let task = task_queue.spawn_task(pipelined::task(connection_id), session.resp3);

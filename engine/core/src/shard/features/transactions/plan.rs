@@ -79,7 +79,8 @@ pub(crate) fn joins_pipeline(
     };
     let Some(transaction) = &session.transaction else { return false };
     let commands = transaction.commands.iter();
-    let encoded = commands.clone().map(|it| (it.command, it.slot, &it.encoded_resp[..]));
+    let encoded =
+        commands.clone().map(|queued| (queued.command, queued.slot, &queued.encoded_resp[..]));
     can_add(context, session, call, transaction.queued_bytes)
         && has_space(&connections.budget)
         && !transaction.has_queueing_error
@@ -93,12 +94,14 @@ pub(crate) fn joins_pipeline(
 
 /// Whether a transaction that is not simple needs a coordinator, and only for its keys.
 fn can_join_at_leader(context: &Context, commands: &[QueuedCommand]) -> bool {
-    let with_keys = commands.iter().filter(|it| !is_publish(it));
+    let with_keys = commands.iter().filter(|queued| !is_publish(queued));
     context.members.supports(RELEASE_0_6)
         && can_be_submitted(commands.iter(), &[])
-        && with_keys.clone().all(|it| matches!(it.command.place, Place::Slot(_) | Place::Split(..)))
-        && (with_keys.clone().any(|it| it.slot.is_none())
-            || differ(with_keys.filter_map(|it| it.slot)))
+        && with_keys
+            .clone()
+            .all(|queued| matches!(queued.command.place, Place::Slot(_) | Place::Split(..)))
+        && (with_keys.clone().any(|queued| queued.slot.is_none())
+            || differ(with_keys.filter_map(|queued| queued.slot)))
 }
 
 /// `known` has the replies that need no slot. Only a task can change the client's database, or tell
@@ -142,7 +145,8 @@ pub(super) fn plan_pipeline<'a>(
     members: impl Iterator<Item = &'a Member> + Clone,
     is_contended: impl Fn(Slot) -> bool,
 ) -> PipelinePlan {
-    let can_join = |it: &&Member| it.is_simple(&context.locator) && !it.slots().any(&is_contended);
+    let can_join =
+        |member: &&Member| member.is_simple(&context.locator) && !member.slots().any(&is_contended);
     let (mut count, mut rounds, mut previous) = (0, 0, None);
     for slot in members.clone().take_while(can_join).map(Member::slot) {
         rounds += slot.map_or(ROUNDS_ACROSS_SLOTS, |_| usize::from(slot != previous));
@@ -155,7 +159,8 @@ pub(super) fn plan_pipeline<'a>(
         return PipelinePlan::Sequence(slot);
     }
     // A script in one slot may do what one across slots cannot, such as calling from a callback.
-    match members.take_while(|it| it.script().is_none() || it.slot().is_none()).count() {
+    match members.take_while(|member| member.script().is_none() || member.slot().is_none()).count()
+    {
         count @ 2.. if context.members.supports(RELEASE_0_6) => PipelinePlan::AtLeader(count),
         _ => PipelinePlan::Coordinator,
     }
@@ -167,7 +172,7 @@ pub(super) fn plan_attempt<'a>(
     earlier: &EarlierAttempts,
 ) -> AttemptPlan<'a> {
     Path::ForwardedAttempt.count_if(coordinator.forwarded.is_some());
-    let with_keys = program.commands.iter().copied().filter(|it| !is_publish(it));
+    let with_keys = program.commands.iter().copied().filter(|queued| !is_publish(queued));
     if !earlier.has_left_slot
         && let Some(slot) = shared_slot(&coordinator.locator, with_keys, program.watched)
         && coordinator.hot_slot_of_script(program).is_none()
@@ -230,17 +235,18 @@ fn exec_needs_coordinator(
 /// Whether the cluster port refuses a transaction. A coordinator would let its scripts and sweeps
 /// reach the keys of all nodes.
 pub(crate) fn is_cross_slot(queue: &[QueuedCommand], watched: &[WatchedKey]) -> bool {
-    differ(queue.iter().filter_map(hash_slot))
-        || queue.iter().any(|it| matches!(it.command.place, Place::Script(_) | Place::Sweep(_)))
-            && spans_slots(queue, watched)
+    let can_reach_any_key =
+        |queued: &QueuedCommand| matches!(queued.command.place, Place::Script(_) | Place::Sweep(_));
+    let is_unconfined = queue.iter().any(can_reach_any_key) && spans_slots(queue, watched);
+    differ(queue.iter().filter_map(hash_slot)) || is_unconfined
 }
 
 /// Whether commands of one hash slot, and the watched keys of that hash slot, need several slots.
 fn spans_slots(queue: &[QueuedCommand], watched: &[WatchedKey]) -> bool {
     let shared = watched.first().and_then(|_| queue.iter().find_map(hash_slot));
-    let watched = watched.iter().filter(|it| Some(slot_of(&it.key)) == shared);
-    differ(queue.iter().filter_map(|it| it.slot).chain(watched.map(|it| it.slot)))
-        || queue.iter().any(|it| it.slot.is_none() && hash_slot(it).is_some())
+    let watched = watched.iter().filter(|key| Some(slot_of(&key.key)) == shared);
+    differ(queue.iter().filter_map(|queued| queued.slot).chain(watched.map(|key| key.slot)))
+        || queue.iter().any(|queued| queued.slot.is_none() && hash_slot(queued).is_some())
 }
 
 /// The hash slot that cluster clients compute for a command, if it is to run on keys.

@@ -209,7 +209,9 @@ impl DirectRequests {
                     body: &Direct::Ping.encode(),
                 };
                 let id = self.send(slots, env, tasks, ping);
-                self.peers.entry(node).and_modify(|it| (it.last_ping_at, it.last_ping) = (now, id));
+                self.peers
+                    .entry(node)
+                    .and_modify(|peer| (peer.last_ping_at, peer.last_ping) = (now, id));
             }
         }
         for id in lost {
@@ -235,7 +237,7 @@ impl DirectRequests {
     }
 
     fn standing_ids_at(&self, node: NodeId) -> Vec<u64> {
-        self.ids(|it| it.node == node && !matches!(it.place, Place::Once(_)))
+        self.ids(|request| request.node == node && !matches!(request.place, Place::Once(_)))
     }
 
     /// The ids of the matching requests, oldest first.

@@ -57,5 +57,6 @@ fn is_unresponsive(ShardEnv { context, peers, .. }: &ShardEnv, node: NodeId) -> 
     let lease = context.members.bonds.get(node).filter(|_| peers.is_linked(node));
     node != context.me
         && !peers.is_relayed(node)
-        && lease.is_none_or(|it| it.is_unanswered_for(UNANSWERED_TIME_MIN, context.now.moment))
+        && lease
+            .is_none_or(|lease| lease.is_unanswered_for(UNANSWERED_TIME_MIN, context.now.moment))
 }

@@ -71,11 +71,12 @@ impl FollowerReads {
         self.is_active = self.is_enabled || !self.timeouts.is_empty();
         let known = std::mem::take(&mut self.zone_peers);
         if self.is_enabled
-            && let Some(own) = members.node(*me).filter(|it| !it.zone.is_empty())
+            && let Some(own) = members.node(*me).filter(|node| !node.zone.is_empty())
         {
-            let peers = members.nodes.iter().filter(|it| it.zone == own.zone && it.id != *me);
-            self.zone_peers =
-                peers.map(|it| (it.id, known.get(&it.id).copied().unwrap_or_default())).collect();
+            let peers = members.nodes.iter().filter(|peer| peer.zone == own.zone && peer.id != *me);
+            self.zone_peers = peers
+                .map(|peer| (peer.id, known.get(&peer.id).copied().unwrap_or_default()))
+                .collect();
         }
         self.timeouts.shrink_to(2 * self.timeouts.len());
     }
@@ -91,7 +92,7 @@ impl Forwarder {
     pub(super) fn is_at_follower(&self, id: u64) -> bool {
         self.requests
             .get(id)
-            .is_some_and(|it| self.follower_reads.ids.get(&it.position()) == Some(&id))
+            .is_some_and(|request| self.follower_reads.ids.get(&request.position()) == Some(&id))
     }
 
     /// The follower that has a connection's unanswered reads on a slot, if any.
@@ -123,7 +124,9 @@ impl ShardIo<'_> {
         loop {
             self.forwarder.forget_answered_reads();
             let Forwarder { follower_reads: reads, requests, .. } = self.forwarder;
-            let Some(&(_, position, id)) = reads.timeouts.front().filter(|it| it.0 <= now) else {
+            let Some(&(_, position, id)) =
+                reads.timeouts.front().filter(|(due_at, ..)| *due_at <= now)
+            else {
                 break;
             };
             reads.timeouts.pop_front();
@@ -150,7 +153,10 @@ impl ShardIo<'_> {
     pub(crate) fn recall_reads_at(&mut self, node: NodeId) {
         let Forwarder { follower_reads, requests, .. } = self.forwarder;
         let is_there = |id: &u64| {
-            requests.get(*id).and_then(PendingRequest::sent_on_link).is_some_and(|it| it.0 == node)
+            requests
+                .get(*id)
+                .and_then(PendingRequest::sent_on_link)
+                .is_some_and(|(to, _)| to == node)
         };
         let ids: Vec<u64> = follower_reads.ids.values().copied().filter(is_there).collect();
         for id in ids {
@@ -201,13 +207,14 @@ impl ShardIo<'_> {
     /// Lets a task's plain read count as forwarded if one of these parts goes to another node.
     /// While followers are used, that is decided as each part is sent.
     pub(crate) fn note_forwarded_parts(&mut self, task: TaskId, parts: &[SlotRequest<'_>]) {
-        if parts.first().is_some_and(|it| !it.is_write)
+        if parts.first().is_some_and(|part| !part.is_write)
             && !self.forwarder.follower_reads.is_active
             && let Some(session) = self.connections.session(task.0)
-            && let Some(pending) = session.replies.pending(task.1).filter(|it| it.is_plain_read())
+            && let Some(pending) =
+                session.replies.pending(task.1).filter(|pending| pending.is_plain_read())
         {
-            let mut leaders = parts.iter().map(|it| self.slots.routes.get(it.slot).leader);
-            pending.has_forwarded_part |= leaders.any(|it| it != self.env.context.me);
+            let mut leaders = parts.iter().map(|part| self.slots.routes.get(part.slot).leader);
+            pending.has_forwarded_part |= leaders.any(|leader| leader != self.env.context.me);
         }
     }
 
@@ -259,8 +266,8 @@ impl ShardIo<'_> {
             let sibling = slots.partition.sibling_shard_of(slot);
             return Some(sibling.map_or(Destination::Here, Destination::Sibling));
         }
-        let zone =
-            Some(&forwarder.follower_reads.zone_peers).filter(|it| !it.contains_key(&leader))?;
+        let zone = Some(&forwarder.follower_reads.zone_peers)
+            .filter(|peers| !peers.contains_key(&leader))?;
         let is_usable = |node: &NodeId| {
             zone.get(node).is_some_and(|from| *from <= context.now.moment)
                 && !env.peers.is_relayed(*node)
@@ -281,8 +288,11 @@ impl ShardIo<'_> {
             let Some(request) = forwarder.requests.get_mut(id) else { continue };
             let reply_seq = request.reply_to.reply_seq;
             if request.incoming_reply.is_some()
-                && let Some(replies) = connections.session(connection).map(|it| &mut it.replies)
-                && replies.pending(reply_seq).is_some_and(|it| it.long_reply_offer().is_some())
+                && let Some(replies) =
+                    connections.session(connection).map(|session| &mut session.replies)
+                && replies
+                    .pending(reply_seq)
+                    .is_some_and(|pending| pending.long_reply_offer().is_some())
             {
                 // A second execution could return something newer than that later reply.
                 if replies.has_later_reply_in(slot, reply_seq) {
@@ -317,10 +327,10 @@ impl ShardIo<'_> {
     fn record_destination(&mut self, id: u64, to: Destination) {
         let requests = &self.forwarder.requests;
         if let Some(ReplyTo { connection_id, reply_seq, .. }) =
-            requests.get(id).map(|it| it.reply_to)
+            requests.get(id).map(|request| request.reply_to)
             && let Some(session) = self.connections.session(connection_id)
             && let Some(pending) =
-                session.replies.pending(reply_seq).filter(|it| it.is_plain_read())
+                session.replies.pending(reply_seq).filter(|pending| pending.is_plain_read())
         {
             if let Some(sent) = &mut pending.sent {
                 sent.to = to;

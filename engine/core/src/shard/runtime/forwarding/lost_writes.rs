@@ -53,7 +53,8 @@ impl Forwarder {
     /// leads the slot. Returns false if the request can fail at once.
     pub(super) fn cancel_lost_write(&mut self, context: &Context, id: u64) -> bool {
         if context.members.supports(RELEASE_0_6)
-            && let Some(write) = self.requests.get_mut(id).filter(|it| it.may_start_after_a_read())
+            && let Some(write) =
+                self.requests.get_mut(id).filter(|request| request.may_start_after_a_read())
         {
             (write.head.kind, write.head.database) = (Kind::Cancellation, Database::FIRST);
             self.requests.replace_body(id, ShardMessage::CancelRequest(id).encode().into());

@@ -28,9 +28,9 @@ impl PendingRequest {
         }
         let cause = match Cause::decode(error) {
             Cause::Refused(Reason::Malformed)
-                if let Some(it) = self.missing_feature_error(context) =>
+                if let Some(error) = self.missing_feature_error(context) =>
             {
-                return it.into();
+                return error.into();
             }
             // An older leader does not tell these refusals from a script's own errors.
             cause @ Cause::Refused(Reason::Memory | Reason::Disk | Reason::ReadOnly)
@@ -47,7 +47,7 @@ impl PendingRequest {
     }
 
     fn missing_feature_error(&self, context: &Context) -> Option<ClusterError> {
-        let members = Some(&context.members).filter(|it| !it.supports(SUPPORTED))?;
+        let members = Some(&context.members).filter(|members| !members.supports(SUPPORTED))?;
         let required = required_features(self.head.kind.into(), &self.body);
         ClusterError::for_missing_features(members.lacking(required))
     }

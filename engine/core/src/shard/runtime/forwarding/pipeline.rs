@@ -34,7 +34,8 @@ impl ShardIo<'_> {
         }
         let hash = || args.key(1, |key| self.env.context.hasher.hash(key)).hash;
         let key = (command.keys.first == 1).then(|| (request.database, request.slot, hash()));
-        let previous = session.replies.previous_command().filter(|it| Some(it.key) == key);
+        let previous =
+            session.replies.previous_command().filter(|previous| Some(previous.key) == key);
         // As a plain command, each EXPIRE of a bulk load would delay the next key by a round.
         if let Some(KeyedCommand { class, .. }) = previous
             && matches!(class, OrderClass::Acquire | OrderClass::Addition)
@@ -58,7 +59,8 @@ impl ShardIo<'_> {
             session.pause = Pause::UntilAnswered;
             return false;
         } else {
-            let replaces = previous.is_some_and(|it| it.only_deletes) && command.creates_key(args);
+            let replaces =
+                previous.is_some_and(|previous| previous.only_deletes) && command.creates_key(args);
             let timeout = self.forwarder.requests.request_timeout.0;
             let deadlines = Deadlines::new(self.now(), timeout);
             defer(self, call, request, pipelining, deadlines, replaces);
@@ -83,11 +85,14 @@ impl Clients {
     #[inline(never)]
     fn send_ready_commands(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let Self { connections, forwarder, backpressure, .. } = self;
-        let may_send = |is_write| !backpressure.pause.is_some_and(|it| it.covers(is_write));
+        let may_send = |is_write| !backpressure.pause.is_some_and(|pause| pause.covers(is_write));
         while let Some(connection_id) = connections.deferred_commands_due.pop_front() {
             while let Some(session) = connections.session(connection_id)
                 && let Some(command) = session.replies.take_ready_command(
-                    |it| may_send(it.is_write).then(|| forwarder.path_of(slots, &env.context, it)),
+                    |command| {
+                        may_send(command.is_write)
+                            .then(|| forwarder.path_of(slots, &env.context, command))
+                    },
                     forwarder.reroute_count(slots),
                 )
             {
@@ -116,7 +121,7 @@ fn defer(
 ) {
     let connection_id = call.connection_id;
     let session = connections.session(connection_id).filter(|_| replaces);
-    let deletion = session.and_then(|it| it.replies.take_last_deletion());
+    let deletion = session.and_then(|session| session.replies.take_last_deletion());
     let reply_seq = connections.reserve_reply(context, connection_id, ReplyState::Deferred, None);
     let Some(session) = connections.session(connection_id) else { return };
     let SlotRequest { task_part_id, slot, database, kind, is_write, body } = request;

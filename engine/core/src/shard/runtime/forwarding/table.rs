@@ -54,7 +54,7 @@ impl<T, const MARK: u64> PendingTable<T, MARK> {
 
     /// The requests with their ids, in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
-        self.slab.iter().map(|(index, (generation, it))| (Self::id(*generation, index), it))
+        self.slab.iter().map(|(index, (generation, value))| (Self::id(*generation, index), value))
     }
 
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {

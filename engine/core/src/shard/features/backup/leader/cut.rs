@@ -103,7 +103,8 @@ pub(super) fn advance_cut(
     report.slots.clone_from(&cut.slots);
 }
 
-/// Whether a transaction is staged or committed here, and may not be applied in all its slots.
+/// Whether a transaction is staged or committed here, and may not be applied in all its slots. Its
+/// client may have its reply ("Parallel commit", rule 9).
 fn has_decisions(replicas: &Replicas, slot: Slot) -> bool {
     let locks = Locks::of(&replicas.local_slots[replicas.slot_index(slot)]);
     locks.is_some_and(|it| !it.decisions.is_empty() || it.holders.iter().any(LockHolder::is_staged))

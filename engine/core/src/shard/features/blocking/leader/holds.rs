@@ -167,7 +167,11 @@ pub(crate) fn do_locks_delay_take(replicas: &mut Replicas, env: &ShardEnv, slot:
     wake_waiters(replicas, env);
     replicas.local_slots[replicas.slot_index(slot)].has_locked_keys()
         && is_held(replicas, slot, &Footprint::WholeSlot)
-        && replicas.observers.standing.as_ref().is_some_and(|it| !it.waiters.has_batch_in(slot))
+        && replicas
+            .observers
+            .standing
+            .as_ref()
+            .is_some_and(|standing| !standing.waiters.has_batch_in(slot))
 }
 
 /// Whether a footprint in `slot` has a held key.

@@ -52,7 +52,7 @@ pub(crate) fn peek_keys(
             answers.counts.push(found.as_ref().map(|(count, _)| *count));
             if is_for_transaction(query.question) {
                 let group = found.and_then(|_| replicas.group(slot));
-                answers.versions.push(group.map_or(0, |it| it.last().packed()));
+                answers.versions.push(group.map_or(0, |group| group.last().packed()));
             } else if blocking.awaited == Awaited::Entries {
                 answers.replies.push(found.unwrap_or_default().1);
             }
@@ -99,9 +99,9 @@ fn record_skipped_streams(
                 tables.modify_and_update_totals(
                     &mut counters.entry_and_byte_totals,
                     run[0],
-                    |it| {
-                        it.select(database);
-                        it.selected.count_use(key.hash, bytes);
+                    |keyspace| {
+                        keyspace.select(database);
+                        keyspace.selected.count_use(key.hash, bytes);
                     },
                 );
             }
@@ -145,8 +145,9 @@ fn peek_key(
         .standing
         .as_ref()
         .filter(|_| length > 0 && !is_for_transaction(question));
-    let free = length
-        .saturating_sub(standing.map_or(0, |it| it.waiters.reserved(id, bytes, blocking.awaited)));
+    let free = length.saturating_sub(
+        standing.map_or(0, |standing| standing.waiters.reserved(id, bytes, blocking.awaited)),
+    );
     // A take under a hold ignores reservations.
     if question == Question::Hold && free < length {
         return None;

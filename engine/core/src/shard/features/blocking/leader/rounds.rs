@@ -46,11 +46,11 @@ impl RoundRequests {
     fn insert(
         &mut self,
         request: RequestKey,
-        it: Resource,
+        resource: Resource,
         now: Moment,
         held: &mut HeldKeys,
     ) -> bool {
-        let (is_granted, time) = match &it {
+        let (is_granted, time) = match &resource {
             Resource::Lock(slot) => {
                 let queue = self.lock_queues.entry(*slot).or_default();
                 queue.push(request);
@@ -61,7 +61,7 @@ impl RoundRequests {
                 (true, HOLD_TIME)
             }
         };
-        self.all.insert(request, (now + time, it));
+        self.all.insert(request, (now + time, resource));
         is_granted
     }
 
@@ -95,7 +95,8 @@ impl RoundRequests {
 
 /// Whether `request` is a hold on this slot, and still stands.
 pub(super) fn is_held_by(replicas: &Replicas, slot: Slot, request: RequestKey) -> bool {
-    let found = replicas.observers.standing.as_ref().and_then(|it| it.rounds.all.get(&request));
+    let found =
+        replicas.observers.standing.as_ref().and_then(|standing| standing.rounds.all.get(&request));
     matches!(found, Some((_, Resource::Slots(slots))) if slots.contains(&slot))
 }
 
@@ -135,8 +136,8 @@ fn slots_to_hold(
     let filled = query.slots.iter().zip(&answers.counts).filter(|(_, count)| **count > Some(0));
     // Requests that wait go first, or successive rounds could starve them.
     let (declined, free): (BTreeSet<Slot>, _) = filled.map(|(slot, _)| *slot).partition(|slot| {
-        let it = &replicas.local_slots[replicas.slot_index(*slot)];
-        it.has_locked_keys() || it.may_have_held_keys() || it.has_held_requests()
+        let local = &replicas.local_slots[replicas.slot_index(*slot)];
+        local.has_locked_keys() || local.may_have_held_keys() || local.has_held_requests()
     });
     for (slot, count) in query.slots.iter().zip(&mut answers.counts) {
         count.take_if(|_| declined.contains(slot));

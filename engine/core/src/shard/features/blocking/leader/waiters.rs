@@ -156,7 +156,7 @@ impl Waiters {
     /// Whether a queue that is not among its key's queues is the key's only one of XREADGROUP.
     fn is_only_group_queue(&self, id: KeyId, awaited: Awaited) -> bool {
         let others = || self.queues_by_key.get(&id).into_iter().flatten();
-        awaited.is_in_group() && !others().any(|it| self.queues[*it].awaited.is_in_group())
+        awaited.is_in_group() && !others().any(|queue| self.queues[*queue].awaited.is_in_group())
     }
 
     /// Whether some queue is marked for the next `wake` to examine.
@@ -242,7 +242,8 @@ impl Waiters {
                 if let Some(at) = woken.iter().position(|other| *other == index) {
                     woken.remove(at);
                 }
-                self.due_takes.extend(woken.front().and_then(|it| self.deferred_takes.remove(it)));
+                self.due_takes
+                    .extend(woken.front().and_then(|waiter| self.deferred_takes.remove(waiter)));
                 self.mark_queue_changed(queue);
             } else {
                 self.leave_queue(queue, since, index);
@@ -346,7 +347,8 @@ impl Waiters {
     ) -> Option<RequestKey> {
         while let Some((until, index)) = self.reservations.pop_front_if(|(until, _)| *until <= now)
         {
-            let waiter = self.all.get_mut(index).filter(|it| it.reserved_until == Some(until));
+            let waiter =
+                self.all.get_mut(index).filter(|waiter| waiter.reserved_until == Some(until));
             let Some(waiter) = waiter else { continue };
             // A take cannot finish before the batch that has woken its waiter.
             let (slot, batch) = (self.queues[waiter.queues[0]].id.0, self.batches.get(&index));
@@ -406,8 +408,8 @@ impl Waiters {
         now: Moment,
     ) -> Vec<RequestKey> {
         let (queue, mut woken) =
-            (self.find_queue(key).filter(|it| self.queues[*it].reserved == 0), Vec::new());
-        while let Some(queue) = queue.filter(|it| self.queues[*it].reserved < available)
+            (self.find_queue(key).filter(|queue| self.queues[*queue].reserved == 0), Vec::new());
+        while let Some(queue) = queue.filter(|queue| self.queues[*queue].reserved < available)
             && let Some((_, index)) = self.queues[queue].waiting.pop_front_if(|(_, index)| {
                 let Waiter { queues, held_keys, .. } = &self.all[*index];
                 queues.len() == 1 && held_keys[..] == [(key.id.0, key.id.2)]

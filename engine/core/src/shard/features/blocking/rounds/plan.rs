@@ -62,7 +62,7 @@ impl Plan {
     }
 
     pub(super) fn has_takes(&self) -> bool {
-        self.choices.iter().any(|it| matches!(it, Choice::Take { .. }))
+        self.choices.iter().any(|choice| matches!(choice, Choice::Take { .. }))
     }
 }
 

@@ -72,11 +72,13 @@ impl Assignment {
             wait::until_woken(Moment::NEVER).await;
         }
         let may_reply = self.may_reply.get() == Some(&true);
-        match answer.as_ref().and_then(|it| it.as_deref().ok()).map(TakeAnswer::parse) {
+        match answer.as_ref().and_then(|answer| answer.as_deref().ok()).map(TakeAnswer::parse) {
             Some(TakeAnswer::Found { expiry, reply }) if !may_reply => {
                 Path::RoundUndoesPop.count();
                 let popped = Popped::new(&call.blocking, self.slot, call.database, expiry, reply);
-                with_messaging(|it, shard| it.blocked.returns.queue(shard.tasks(), popped));
+                with_messaging(|messaging, shard| {
+                    messaging.blocked.returns.queue(shard.tasks(), popped)
+                });
                 answer = None;
             }
             Some(TakeAnswer::Empty(_)) if may_reply && may_take(call) => {
@@ -97,7 +99,9 @@ impl Assignment {
 
     fn has_lost_client(&self) -> bool {
         self.is_undecided()
-            && with_messaging(|it, _| it.blocked.waiters[self.waiter].client.is_none())
+            && with_messaging(|messaging, _| {
+                messaging.blocked.waiters[self.waiter].client.is_none()
+            })
     }
 
     fn set_may_reply(&self, may_reply: bool) {
@@ -158,8 +162,8 @@ impl Takes {
         hold: Option<u64>,
     ) -> Arc<Assignment> {
         let (argument, slot) = member.keys[position];
-        let (client_task, round_task) = with_messaging(|it, shard| {
-            (it.blocked.waiters[member.waiter].task, shard.tasks().running)
+        let (client_task, round_task) = with_messaging(|messaging, shard| {
+            (messaging.blocked.waiters[member.waiter].task, shard.tasks().running)
         });
         let (may_reply, has_ended) = Default::default();
         let take = Arc::new(Assignment {
@@ -234,8 +238,8 @@ impl Takes {
         }
         let undo_latest = || {
             by_slot.retain(|_, takes| {
-                while takes.pop_if(|it| it.has_ended()).is_some() {}
-                takes.last().inspect(|it| it.set_may_reply(false)).is_some()
+                while takes.pop_if(|take| take.has_ended()).is_some() {}
+                takes.last().inspect(|take| take.set_may_reply(false)).is_some()
             });
             by_slot.is_empty()
         };
@@ -292,7 +296,8 @@ async fn until_returned() {
     let deadline = task::now().moment + HOLD_TIME;
     loop {
         wait::until_retry().await;
-        if with_messaging(|it, _| it.blocked.returns.count()) == 0 || task::now().moment >= deadline
+        if with_messaging(|messaging, _| messaging.blocked.returns.count()) == 0
+            || task::now().moment >= deadline
         {
             return;
         }

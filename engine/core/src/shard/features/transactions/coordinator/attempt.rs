@@ -106,7 +106,7 @@ pub(super) async fn call_steps(
 
 /// Sends steps to their slots, and fails unless all are done.
 pub(super) async fn complete_steps(steps: Vec<SlotRequest<'static>>) -> Result<(), AttemptError> {
-    let other = call_steps(steps).await.find(|it| !matches!(it, Ok((StepAnswer::Done, _))));
+    let other = call_steps(steps).await.find(|answer| !matches!(answer, Ok((StepAnswer::Done, _))));
     other.map_or(Ok(()), |answer| Err(AttemptError::of(answer)))
 }
 
@@ -180,8 +180,9 @@ pub(super) struct Attempt {
     pub(super) shared_wait: Duration,
     /// The slots of the running member's steps and confirmed calls, and whether each was written.
     pub(super) used_slots: BTreeMap<Slot, bool>,
-    /// The slots that refuse a member's first `Run` step while a blocked client comes first.
-    pub(super) slots_without_waiters: BTreeSet<Slot>,
+    /// The slots that earlier members have written. There, a member's first `Run` step is refused
+    /// while a blocked client comes first.
+    pub(super) slots_of_earlier_writes: BTreeSet<Slot>,
     /// The slots that have not run its commands.
     pub(super) failed_slots: BTreeSet<Slot>,
     /// It must not commit later.
@@ -226,7 +227,7 @@ impl Attempt {
 
     /// The time for commands that the coordinator runs itself.
     pub(super) fn time(&self) -> UnixMillis {
-        self.time.as_ref().map_or_else(|| task::now().wall, |it| it.time)
+        self.time.as_ref().map_or_else(|| task::now().wall, |clock| clock.time)
     }
 
     /// After the last command: checks the attempt's time, and waits until it has come.
@@ -282,12 +283,12 @@ impl Attempt {
 
         // Each step that takes locks gets the next number in its slot. The commit states their
         // count, by which a leader finds that a failover has lost one.
-        let time = self.time.as_ref().filter(|_| mode != RunMode::Unlocked).map(|it| it.time);
+        let time = self.time.as_ref().filter(|_| mode != RunMode::Unlocked).map(|clock| clock.time);
         let (slots, mut steps) =
-            (requests.iter().map(|it| it.slot).collect::<Vec<_>>(), Vec::new());
+            (requests.iter().map(|request| request.slot).collect::<Vec<_>>(), Vec::new());
         for SlotRequest { slot, database, kind, body, .. } in requests {
-            let follows_member =
-                self.slots_without_waiters.contains(&slot) && !self.used_slots.contains_key(&slot);
+            let follows_member = self.slots_of_earlier_writes.contains(&slot)
+                && !self.used_slots.contains_key(&slot);
             let mut number = 0;
             if mode != RunMode::Unlocked {
                 let participant = self.participants.entry(slot).or_default();
@@ -415,8 +416,8 @@ impl Attempt {
             return;
         };
         let loss = Loss::new(messages.channels(), at);
-        with_shard(|it| {
-            it.slots.observers.publications.report_lost_messages(&mut it.env.context, loss);
+        with_shard(|shard| {
+            shard.slots.observers.publications.report_lost_messages(&mut shard.env.context, loss);
         });
     }
 

@@ -191,7 +191,7 @@ impl Attempts<'_, '_> {
 impl Batch<'_> {
     /// The outcome with which all members run alone.
     pub(super) fn failed(&self) -> Outcome {
-        Outcome::Failed(self.members.iter().flat_map(|it| it.slots()).collect())
+        Outcome::Failed(self.members.iter().flat_map(|member| member.slots()).collect())
     }
 }
 

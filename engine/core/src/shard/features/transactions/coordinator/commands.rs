@@ -78,7 +78,8 @@ impl Call<'_> {
     pub(super) async fn run_as(&mut self, plan: CallPlan) -> Outcome {
         let Self { command, args, .. } = *self;
         // An old leader would call a script's new command malformed.
-        if command.needs_upgrade(&args, with_shard(|it| it.env.context.members.lacking(SUPPORTED)))
+        if command
+            .needs_upgrade(&args, with_shard(|shard| shard.env.context.members.lacking(SUPPORTED)))
         {
             return Ok(error_reply(MEMBER_TOO_OLD_ERROR));
         }
@@ -158,7 +159,7 @@ impl Call<'_> {
         if let Some(error) = self.find_error(&sources).filter(|_| !is_search) {
             return Ok(error);
         }
-        let (Some(destination), [source]) = (destination.map(|it| args.get(it)), &sources[..])
+        let (Some(destination), [source]) = (destination.map(|at| args.get(at)), &sources[..])
         else {
             return Err(AttemptError::Lost);
         };
@@ -294,9 +295,10 @@ impl Call<'_> {
         let by_slot =
             values::group_by_slot(&self.coordinator.locator, self.database, keys.into_iter());
         let requests =
-            by_slot.iter().flat_map(|it| it.chunks(PROBED_KEYS_MAX)).map(request).collect();
+            by_slot.iter().flat_map(|slots| slots.chunks(PROBED_KEYS_MAX)).map(request).collect();
         let count = |reply: Vec<u8>| {
-            let count = value::array_items(&reply).map(|it| it.filter_map(value::integer).count());
+            let count =
+                value::array_items(&reply).map(|items| items.filter_map(value::integer).count());
             count.ok_or_else(|| Failure::of_command(reply).into())
         };
         self.run_all(requests).await?.into_iter().map(count).sum()
@@ -523,7 +525,7 @@ fn merge_streams(answers: &[Vec<u8>], names: &[&[u8]], resp3: bool) -> Option<Ve
             let name = value::bulk(&rest[start..name_end]);
             let stream;
             (stream, rest) = rest.split_at(end_of(name_end)?);
-            streams.push((names.iter().position(|it| Some(*it) == name), stream));
+            streams.push((names.iter().position(|known| Some(*known) == name), stream));
         }
     }
     streams.sort_by_key(|(position, _)| *position);

@@ -43,7 +43,7 @@ impl Executed {
 
     /// Appends what the next member of a batch has produced.
     pub(super) fn append(&mut self, mut later: Self) {
-        for index in later.messages.iter_mut().filter_map(|it| it.reply_index.as_mut()) {
+        for index in later.messages.iter_mut().filter_map(|message| message.reply_index.as_mut()) {
             *index += self.replies.len();
         }
         self.reply_bytes += later.reply_bytes;
@@ -70,7 +70,7 @@ impl Executed {
     /// Has the first channel's slot publish the messages in order. Returns the replies, or an error
     /// for the client.
     pub(super) async fn publish(mut self) -> Result<Vec<Vec<u8>>, Failure> {
-        let Some(slot) = self.messages.first().map(|it| slot_of(&it.channel)) else {
+        let Some(slot) = self.messages.first().map(|message| slot_of(&message.channel)) else {
             return Ok(self.replies);
         };
         let encode = |Message { kind, channel, payload, .. }: &Message| {

@@ -48,10 +48,13 @@ impl Coordinator {
             let round;
             (round, rest) = rest.split_at(
                 rest.iter()
-                    .take_while(|it| is_single_slot_command(&self.locator, it) || is_publish(it))
+                    .take_while(|queued| {
+                        is_single_slot_command(&self.locator, queued) || is_publish(queued)
+                    })
                     .count(),
             );
-            let simple: Vec<_> = round.iter().copied().filter(|it| !is_publish(it)).collect();
+            let simple: Vec<_> =
+                round.iter().copied().filter(|queued| !is_publish(queued)).collect();
             let per_slot = PerSlot::new(std::mem::take(&mut watched), &simple);
             let answers = attempt.run(per_slot.requests(), options).await?;
             let replies = per_slot.replies(&answers).map_err(Failure::of_transaction)?;

@@ -160,7 +160,12 @@ impl Request {
 pub(super) async fn renew_own_request() {
     let task = with_shard(|shard| shard.tasks().running);
     let request = with_queues(|queues, env| {
-        queues.forwarded.0.get(&task).copied().filter(|it| it.is_due(&env.context, it.arrived_at))
+        queues
+            .forwarded
+            .0
+            .get(&task)
+            .copied()
+            .filter(|request| request.is_due(&env.context, request.arrived_at))
     });
     if let Some(request) = request {
         task::extend_deadlines(request.renew().await);

@@ -66,10 +66,11 @@ impl Runner {
         coordinator.resp3 = first.resp3;
         let can_run = matches!(locked, Ok(_) | Err(AttemptError::Lost));
         let mut batch = Batch {
-            members: submissions.iter().map(|it| &it.member).collect(),
+            members: submissions.iter().map(|submission| &submission.member).collect(),
             contended_slots: [slot].into(),
-            deadline: submissions.iter().map(|it| it.deadline).min(),
-            origins: submissions.iter().filter_map(|it| it.origin).collect(),
+            // The batch cannot commit once any member has timed out or was canceled.
+            deadline: submissions.iter().map(|submission| submission.deadline).min(),
+            origins: submissions.iter().filter_map(|submission| submission.origin).collect(),
             locked: locked.ok(),
             ..Batch::default()
         };
@@ -120,7 +121,7 @@ impl Runner {
         replies: &[Vec<u8>],
     ) {
         coordinator.gauges.hot_slot_batches.count(Path::HotSlotBatch, replies.len());
-        let scripts = batch.members.iter().filter(|it| it.script().is_some());
+        let scripts = batch.members.iter().filter(|member| member.script().is_some());
         coordinator.gauges.script_batches.count(Path::ScriptBatch, scripts.count());
         let has_company = submissions.len() > 1 || queues.count(self.slot) > 0 || !self.leads_slot;
         let odds = (GIVE_WAY_ODDS_MIN + replies.len() as u64 / 2).min(GIVE_WAY_ODDS_MAX);
@@ -129,12 +130,13 @@ impl Runner {
         for ((submission, reply), used) in submissions.iter().zip(replies).zip(&batch.used_slots) {
             let (own, mut hot_slots) = (submission.slot, others.clone());
             // A script may have come only because an earlier call of it has used the slot.
-            let needs_own = used.contains(&own) && used.len() > 1
-                || submission.slots.contains(&own) && submission.slots.iter().any(|it| *it != own);
-            hot_slots.extend((keeps_own && needs_own).then_some(own));
+            let has_used_own = used.contains(&own) && used.len() > 1;
+            let names_own =
+                submission.slots.contains(&own) && submission.slots.iter().any(|slot| *slot != own);
+            hot_slots.extend((keeps_own && (has_used_own || names_own)).then_some(own));
             submission.reply(env, &hot_slots, reply);
         }
-        if submissions.iter().any(|it| it.slot == self.slot) {
+        if submissions.iter().any(|submission| submission.slot == self.slot) {
             queues.attract(self.slot, shared_slots(batch), env.context.now.moment);
         }
     }
@@ -142,8 +144,8 @@ impl Runner {
 
 /// Lets the transactions run that follow these committed ones.
 fn advance_sequences(committed: &[Submission]) {
-    with_shard(|it| {
-        let (sequences, now) = (&mut it.slots.sequences, it.env.context.now.moment);
+    with_shard(|shard| {
+        let (sequences, now) = (&mut shard.slots.sequences, shard.env.context.now.moment);
         for submission in committed {
             // A sequence may have expired during the batch.
             if let Some(position) = submission.position.filter(|at| sequences.is_next(*at)) {
@@ -171,8 +173,9 @@ fn slot_to_await(batch: &Batch<'_>, own: Slot) -> Option<Slot> {
     if batch.written_slots.contains(&own) {
         return None;
     }
-    let is_local =
-        |slot| with_shard(|it| leader_of(it.slots, &it.env.context, slot) == it.env.context.me);
+    let is_local = |slot| {
+        with_shard(|shard| leader_of(shard.slots, &shard.env.context, slot) == shard.env.context.me)
+    };
     let written = shared_slots(batch).filter(|slot| batch.written_slots.contains(slot));
     written.min_by_key(|slot| !is_local(*slot))
 }
@@ -188,7 +191,7 @@ fn on_failed(env: &mut ShardEnv, submissions: &[Submission], outcome: &Outcome) 
             Outcome::Rejected(_, Some(error)) => submission.fail(env, &error.clone().for_exec()),
             Outcome::Failed(failed)
                 if member.is_simple(&env.context.locator)
-                    && !member.slots().any(|it| failed.contains(&it)) =>
+                    && !member.slots().any(|slot| failed.contains(&slot)) =>
             {
                 return false;
             }
@@ -214,11 +217,16 @@ fn take_batch(
     let mut sequences = BTreeMap::new();
     for _ in 0..members_max {
         let Some(next) = queues.take(env, slot) else { break };
-        let previous = next.position.and_then(|it| sequences.get(&it.id).copied());
-        let is_in_order = next.position.is_none_or(|it| {
-            previous.map_or_else(|| slots.sequences.is_next(it), |(index, _)| index == it.index)
+        let previous = next.position.and_then(|position| sequences.get(&position.id).copied());
+        let is_in_order = next.position.is_none_or(|position| {
+            previous.map_or_else(
+                || slots.sequences.is_next(position),
+                |(index, _)| index == position.index,
+            )
         });
-        if !is_in_order || next.origin.is_some_and(|it| !slots.is_awaited(&env.context, &it)) {
+        if !is_in_order
+            || next.origin.is_some_and(|origin| !slots.is_awaited(&env.context, &origin))
+        {
             next.send_back(env);
             continue;
         }
@@ -230,7 +238,8 @@ fn take_batch(
         let is_taken = fits
             && !next.member.watched.iter().any(|key| written.contains(&key.slot))
             && previous.is_none_or(|(_, is_taken)| is_taken);
-        sequences.extend(next.position.map(|it| (it.id, (it.index + 1, is_taken))));
+        sequences
+            .extend(next.position.map(|position| (position.id, (position.index + 1, is_taken))));
         if !is_taken {
             postponed.push(next);
             continue;
@@ -263,7 +272,7 @@ fn hot_slots(
     has_company: bool,
     gives_way: bool,
 ) -> (Vec<Slot>, bool) {
-    let is_used_by_all = |slot: &Slot| batch.used_slots.iter().all(|it| it.contains(slot));
+    let is_used_by_all = |slot: &Slot| batch.used_slots.iter().all(|used| used.contains(slot));
     let others = batch.contended_slots.iter().copied().filter(|slot| *slot != own);
     let slots: Vec<_> = others.filter(is_used_by_all).collect();
     let keeps_own = if slots.is_empty() { has_company } else { !gives_way };

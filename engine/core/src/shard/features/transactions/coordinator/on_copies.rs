@@ -40,14 +40,15 @@ impl<'a> Plan<'a> {
     /// `None` unless the commands use only keys whose values they transfer anyway, and often.
     pub(crate) fn of(commands: &'a [&'a QueuedCommand]) -> Option<Self> {
         let database = commands.first()?.database;
-        let transfers = commands.iter().copied().filter(|it| transfers_values(it));
+        let transfers = commands.iter().copied().filter(|queued| transfers_values(queued));
         let keys_max = transfers.clone().count() / TRANSFERS_PER_KEY_MIN.get();
         if keys_max == 0 {
             return None;
         }
         let keys: BTreeSet<_> = transfers.flat_map(keys_of).collect();
-        let fits = |it: &&QueuedCommand| {
-            can_run_on_copies(it, database) && keys_of(it).iter().all(|key| keys.contains(key))
+        let fits = |queued: &&QueuedCommand| {
+            can_run_on_copies(queued, database)
+                && keys_of(queued).iter().all(|key| keys.contains(key))
         };
         let is_worthwhile = keys.len() <= keys_max;
         (is_worthwhile && commands.iter().all(fits)).then_some(Self { commands, database, keys })
@@ -91,14 +92,14 @@ impl<'a> Plan<'a> {
                 wait::for_next_turn().await;
             }
             // A key that is created and deleted again counts as modified, for WATCH and tracking.
-            written.extend(keys.into_iter().filter(|it| copies.has_changed(it, false)));
+            written.extend(keys.into_iter().filter(|key| copies.has_changed(key, false)));
             if executed.reply_bytes > coordinator.reply_bytes_max {
                 return Err(Cause::Command.with(REPLIES_TOO_LONG_ERROR).into());
             }
         }
 
         // One round writes back the changed keys, and reports the events of all commands.
-        let needs_memory = self.commands.iter().any(|it| it.command.needs_memory());
+        let needs_memory = self.commands.iter().any(|queued| queued.command.needs_memory());
         let mut writes = Vec::new();
         for (key, before) in dumps {
             if written.contains(key) || copies.has_changed(key, !before.is_empty()) {

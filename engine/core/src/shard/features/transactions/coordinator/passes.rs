@@ -33,9 +33,9 @@ const SCRIPT_TIME_PER_TURN: Duration = Duration::from_millis(1);
 
 /// Whether the leaders can execute `Replace`. Beside an older member, that needs gathered leaders.
 pub(super) fn can_guess() -> bool {
-    with_shard(|it| {
-        it.env.context.members.supports(RELEASE_0_6)
-            || common_leader(it.slots, &[]) == Some(it.env.context.me)
+    with_shard(|shard| {
+        shard.env.context.members.supports(RELEASE_0_6)
+            || common_leader(shard.slots, &[]) == Some(shard.env.context.me)
     })
 }
 
@@ -61,7 +61,10 @@ impl<'a> Passes<'a> {
         guesses: bool,
     ) -> Self {
         let are_simple = members.iter().map(|(coordinator, program)| {
-            program.commands.iter().all(|it| is_simple(&coordinator.locator, it) || is_publish(it))
+            program
+                .commands
+                .iter()
+                .all(|queued| is_simple(&coordinator.locator, queued) || is_publish(queued))
         });
         attempt.pass = Pass::new(are_simple, if guesses { Mode::Guesses } else { Mode::Steps });
         members[0].0.gauges.passes.add(1);
@@ -85,11 +88,13 @@ impl<'a> Passes<'a> {
     ) -> Result<Option<Executed>, AttemptError> {
         let (first, mut needed_count) = (self.confirmed_count, 0);
         while self.run(attempt, first).await? {
+            // "Why the result is right": the member has had the replies of a serial run.
             if attempt.pass.is_exact && !self.is_interrupted(first) {
                 return self.confirm(attempt).map(Some);
             }
 
-            // After too many rounds, a member is left to the next batch, or else stops guessing.
+            // Rule 7: after too many rounds, a member is left to the next batch, or else stops
+            // guessing.
             let may_leave = first > 0 && !attempt.pass.member().history.has_final_calls();
             let is_late = self.round_count >= ROUNDS_MIN && task::now().moment >= self.ends_at;
             if self.round_count >= ROUNDS_MAX.get() || is_late && may_leave {
@@ -132,6 +137,7 @@ impl<'a> Passes<'a> {
     fn confirm(&mut self, attempt: &mut Attempt) -> Result<Executed, AttemptError> {
         let member = self.confirmed_count;
         let result = self.take_result(member);
+        // Rule 5: only this run shows in the log and in MONITOR.
         if matches!(result, Ok(_) | Err(AttemptError::Refused(_))) {
             self.members[member].0.scripts.show_output(&mut attempt.pass.member().repetition);
         }
@@ -150,16 +156,17 @@ impl<'a> Passes<'a> {
         if is_new && member < pass.end && !self.may_start(pass, member) {
             pass.end = member;
         }
-        if member >= pass.end || !pass.is_exact && pass.members[member].mode != Mode::Guesses {
+        if member >= pass.end || !pass.can_run(member) {
             return Ok(false);
         }
         if is_new {
             self.results.push(Err(AttemptError::Interrupted));
         }
 
-        // If the last run has had only the replies that the slots then gave, another run would make
-        // the same calls. So only those are added.
-        let time = pass.members[..member].last().map_or(0, |it| it.repetition.latest_time);
+        // Rule 4: if the last run has had only the replies that the slots then gave, another run
+        // would make the same calls. So only those are added.
+        let time =
+            pass.members[..member].last().map_or(0, |earlier| earlier.repetition.latest_time);
         let run = &mut pass.members[member];
         if run.is_consistent
             && run.mode == Mode::Guesses
@@ -182,7 +189,7 @@ impl<'a> Passes<'a> {
         }
         // The keyspace events of a later member would precede its messages.
         if self.members[member].0.event_classes.publishes()
-            && self.results[member].as_ref().is_ok_and(|it| !it.messages.is_empty())
+            && self.results[member].as_ref().is_ok_and(|executed| !executed.messages.is_empty())
         {
             pass.end = pass.end.min(member + 1);
         }
@@ -200,10 +207,9 @@ impl<'a> Passes<'a> {
 
     fn may_start(&self, pass: &Pass, member: usize) -> bool {
         let is_cheap = pass.members[member].is_simple && pass.members[member].mode == Mode::Guesses;
-        member == 0
-            || is_cheap
-            || task::now().moment < self.ends_at
-                && self.guessing_script_count < GUESSING_SCRIPTS_MAX
+        let has_room =
+            task::now().moment < self.ends_at && self.guessing_script_count < GUESSING_SCRIPTS_MAX;
+        member == 0 || is_cheap || has_room
     }
 
     /// Runs a member from its start, after members that have read the clock up to `time`.
@@ -214,6 +220,7 @@ impl<'a> Passes<'a> {
         time: u64,
     ) -> Result<Executed, AttemptError> {
         let (coordinator, program) = self.members[member];
+        // Rule 6: each run of a member gets the same random numbers and times.
         let seed = coordinator.hasher.hash(&attempt.id().0)
             ^ coordinator.hasher.hash(&member.to_le_bytes());
         attempt.pass.begin_run(member);
@@ -223,7 +230,7 @@ impl<'a> Passes<'a> {
         }
         let (copies, guesses) =
             (on_copies::Plan::of(&program.commands), attempt.pass.mode() == Mode::Guesses);
-        let clock = with_shard(|it| it.slots.scripts.timer.time_limit.clock)
+        let clock = with_shard(|shard| shard.slots.scripts.timer.time_limit.clock)
             .filter(|_| guesses && program.script().is_some());
         let (result, cpu_time) =
             with_cpu_time(clock, pin!(coordinator.run_program(attempt, program, copies))).await;
@@ -242,7 +249,7 @@ async fn with_cpu_time<T>(
     poll_fn(|context| {
         let (started_at, poll) = (read(), future.as_mut().poll(context));
         time += read().saturating_sub(started_at);
-        poll.map(|it| (it, time))
+        poll.map(|output| (output, time))
     })
     .await
 }

@@ -58,7 +58,7 @@ impl Coordinator {
                 Obstacle::ChangedPermissions => return Ok(None),
                 Obstacle::Pause => waiting_since = now,
                 Obstacle::NoLease => {
-                    if !with_shard(|it| it.env.context.may_await_users(waiting_since)) {
+                    if !with_shard(|shard| shard.env.context.may_await_users(waiting_since)) {
                         let cause = Cause::Refused(Reason::Unreachable);
                         return Err(cause.with(UNCONFIRMED_USERS_ERROR));
                     }
@@ -113,7 +113,7 @@ impl Coordinator {
             Standing::Ended => Some(Obstacle::Ended),
             Standing::Changed(_) if !has_begun => Some(Obstacle::ChangedPermissions),
             _ if !has_lease => Some(Obstacle::NoLease),
-            _ => pause.filter(|it| it.covers(writes())).map(|_| Obstacle::Pause),
+            _ => pause.filter(|pause| pause.covers(writes())).map(|_| Obstacle::Pause),
         }
     }
 
@@ -169,7 +169,9 @@ pub(super) fn is_write_for_pause(program: &Program<'_>) -> bool {
     let declares_no_writes = |script: &QueuedCommand| {
         with_shard(|shard| {
             let (scripts, now) = (&shard.slots.scripts, shard.now());
-            script.with_args(|it| scripts.declares_no_writes(script.command, it.get(1), true, now))
+            script.with_args(|args| {
+                scripts.declares_no_writes(script.command, args.get(1), true, now)
+            })
         }) == Ok(true)
     };
     program.commands.iter().any(|queued| {

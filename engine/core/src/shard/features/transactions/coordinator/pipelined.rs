@@ -74,7 +74,9 @@ impl Runner {
     async fn run_next(&mut self) -> Option<()> {
         quiescence::end_command();
         if self.members.is_empty()
-            && self.connection_is(|it| it.session.pause == Pause::No && it.inbox.len() > 0)
+            && self.connection_is(|connection| {
+                connection.session.pause == Pause::No && connection.inbox.len() > 0
+            })
         {
             // The rest of the input may have more members.
             wait::for_next_turn().await;
@@ -82,16 +84,17 @@ impl Runner {
         let is_refilled = self.members.is_empty();
         let coordinator = with_shard(|shard| self.refill(shard))?;
         if is_refilled {
-            self.mark_leaving_scripts(|it| coordinator.hot_slot_of_script(it).is_some());
+            self.mark_leaving_scripts(|program| coordinator.hot_slot_of_script(program).is_some());
         }
         with_shard(|shard| self.check_members_again(shard, &coordinator));
-        let writes = || self.members.iter().any(|it| is_write_for_pause(&Program::of(&it.member)));
+        let writes =
+            || self.members.iter().any(|waiting| is_write_for_pause(&Program::of(&waiting.member)));
         let pause = with_clients(|clients, _, _| clients.backpressure.pause);
         if self.members.is_empty() {
             // All were refused.
-        } else if let Some(pause) = pause.filter(|it| it.covers(writes())) {
+        } else if let Some(pause) = pause.filter(|pause| pause.covers(writes())) {
             wait::until_woken(pause.until().min(wait::retry_time(task::now().moment))).await;
-        } else if self.connection_is(|it| it.outbox.is_full()) {
+        } else if self.connection_is(|connection| connection.outbox.is_full()) {
             wait::until_retry().await;
         } else {
             match self.plan() {
@@ -107,7 +110,8 @@ impl Runner {
         // The last reply has resumed the connection, so its batch must end before the next await.
         with_shard(|shard| {
             let batch = &mut shard.connections.session(self.client)?.batch;
-            batch.take_if(|it| it.is_empty() && self.members.is_empty()).is_none().then_some(())
+            let ended = batch.take_if(|batch| batch.is_empty() && self.members.is_empty());
+            if ended.is_some() { None } else { Some(()) }
         })
     }
 
@@ -126,29 +130,30 @@ impl Runner {
     fn check_members_again(&mut self, shard: &mut ShardIo<'_>, coordinator: &Coordinator) {
         let generation = shard.env.context.users.generation;
         let Some(authority) = &coordinator.authority else { return };
-        self.members.retain_mut(|it| {
-            if std::mem::replace(&mut it.generation, generation) == generation {
+        self.members.retain_mut(|waiting| {
+            if std::mem::replace(&mut waiting.generation, generation) == generation {
                 return true;
             }
-            let checked = check_again(shard, authority, self.client, &Program::of(&it.member));
+            let checked = check_again(shard, authority, self.client, &Program::of(&waiting.member));
             checked
-                .map(|commands| it.member.commands = commands)
-                .map_err(|refusal| it.answer(shard, &Err(refusal)))
+                .map(|commands| waiting.member.commands = commands)
+                .map_err(|refusal| waiting.answer(shard, &Err(refusal)))
                 .is_ok()
         });
     }
 
     /// They may announce the result of the member that has failed, and could each time out in turn.
     fn refuse_unsent_members(&mut self) {
-        if self
-            .connection_is(|it| it.session.pipeline_order == PipelineOrder::Slot && !it.is_closing)
-        {
+        if self.connection_is(|connection| {
+            connection.session.pipeline_order == PipelineOrder::Slot && !connection.is_closing
+        }) {
             return;
         }
         let refusal = Err(ClusterError::EarlierCommandFailed.into());
         with_shard(|shard| {
-            let batch = shard.connections.session(self.client).and_then(|it| it.batch.as_mut());
-            self.members.extend(batch.map(|it| it.take()).unwrap_or_default());
+            let batch =
+                shard.connections.session(self.client).and_then(|session| session.batch.as_mut());
+            self.members.extend(batch.map(|batch| batch.take()).unwrap_or_default());
             for member in self.members.drain(..) {
                 member.answer(shard, &refusal);
             }
@@ -163,17 +168,22 @@ impl Runner {
         with_clients(|clients, _, env| {
             let is_hot = |slot| clients.hot_slots.contains(slot, env.context.now.moment);
             let is_contended = |slot| self.failed_slots.contains(&slot) || is_hot(slot);
-            plan_pipeline(&env.context, self.members.iter().map(|it| &it.member), is_contended)
+            plan_pipeline(
+                &env.context,
+                self.members.iter().map(|waiting| &waiting.member),
+                is_contended,
+            )
         })
     }
 
     async fn run_batch(&mut self, coordinator: &Coordinator, count: usize) {
-        let members: Vec<_> = self.members.iter().take(count).map(|it| &it.member).collect();
+        let members: Vec<_> =
+            self.members.iter().take(count).map(|waiting| &waiting.member).collect();
         let mut batch = Batch { members, ..Batch::default() };
         let outcome = coordinator.execute_batch(&mut batch).await;
         let count = batch.members.len();
         let count_across_slots =
-            batch.members.iter().filter(|it| it.slot().is_none()).count() as u64;
+            batch.members.iter().filter(|member| member.slot().is_none()).count() as u64;
         let replies: Vec<_> = match outcome {
             Outcome::Failed(slots) => return self.failed_slots.extend(slots),
             Outcome::Rejected(at, _) => return self.failed_slots.extend(batch.members[at].slots()),
@@ -185,8 +195,8 @@ impl Runner {
             Outcome::Unknown(error) => {
                 coordinator.gauges.unknown.add(count_across_slots);
                 // A repeated read could see the writes of later members.
-                let reply = |it: &&Member| {
-                    Err(if it.writes() { error.clone() } else { ClusterError::ReadLost.into() })
+                let reply = |member: &&Member| {
+                    Err(if member.writes() { error.clone() } else { ClusterError::ReadLost.into() })
                 };
                 batch.members.iter().map(reply).collect()
             }
@@ -198,9 +208,10 @@ impl Runner {
 
     /// Sends the first members in `slot` at once.
     async fn run_sequence(&mut self, coordinator: &Coordinator, slot: Slot) {
-        let count = self.sequence_length(self.sequence_members_max, |it| it.slot() == Some(slot));
-        let step = |it: &Program<'_>, condition| {
-            Step::try_if(condition, &it.request(slot), coordinator.resp3)
+        let count =
+            self.sequence_length(self.sequence_members_max, |member| member.slot() == Some(slot));
+        let step = |program: &Program<'_>, condition| {
+            Step::try_if(condition, &program.request(slot), coordinator.resp3)
         };
         let mut has_left_slot = false;
         let result_of = |_: &Program<'_>, answer: ReplyResult| {
@@ -216,8 +227,8 @@ impl Runner {
             self.members[0].member.leaves_slot = true;
             let script = coordinator.hash_of_script(&Program::of(&self.members[0].member));
             if answered_count == 0 && all_support(RELEASE_0_6) {
-                self.mark_leaving_scripts(|it| coordinator.hash_of_script(it) == script);
-                let leaving = self.members.iter().take_while(|it| it.member.leaves_slot);
+                self.mark_leaving_scripts(|program| coordinator.hash_of_script(program) == script);
+                let leaving = self.members.iter().take_while(|waiting| waiting.member.leaves_slot);
                 self.sequence_members_max = members_max.min(leaving.count());
             }
         }
@@ -226,8 +237,8 @@ impl Runner {
     fn mark_leaving_scripts(&mut self, leaves_slot: impl Fn(&Program<'_>) -> bool) {
         for PipelinedMember { member, .. } in &mut self.members {
             member.leaves_slot |= member.slot().is_some()
-                && member.script().is_some_and(|it| {
-                    leaves_slot(&Program::of(member)) && !may_call_from_callback(it)
+                && member.script().is_some_and(|script| {
+                    leaves_slot(&Program::of(member)) && !may_call_from_callback(script)
                 });
         }
     }
@@ -235,18 +246,20 @@ impl Runner {
     /// Submits up to `count` of the first members at once.
     async fn run_at_leader(&mut self, coordinator: &Coordinator, count: usize) {
         let count = count.min(self.sequence_members_max.max(2));
-        let count = self.sequence_length(count, |it| coordinator.may_join_batch(&Program::of(it)));
+        let count =
+            self.sequence_length(count, |member| coordinator.may_join_batch(&Program::of(member)));
         if count < 2 {
             return self.run_first_alone(coordinator).await;
         }
         Path::PipelineAtLeader.count();
         let slot =
             coordinator.slot_for_sequence(&[0, 1].map(|at| Program::of(&self.members[at].member)));
-        let step = |it: &Program<'_>, condition| coordinator.submit_step(slot, it, condition);
+        let step =
+            |program: &Program<'_>, condition| coordinator.submit_step(slot, program, condition);
         let sent_at = task::now().moment;
         let result_of = |program: &Program<'_>, answer| {
             let result = coordinator.on_submitted(slot, program, sent_at, answer)?;
-            Some(result.and_then(|it| program.reply(it)))
+            Some(result.and_then(|replies| program.reply(replies)))
         };
         let scripts = &coordinator.gauges.submitted_scripts;
         scripts.add(1);
@@ -260,10 +273,10 @@ impl Runner {
     /// How many of the first members form a sequence. One that only reads ends it, since the
     /// forwarder may repeat that member.
     fn sequence_length(&self, count_max: usize, can_join: impl Fn(&Member) -> bool) -> usize {
-        let members = self.members.iter().map(|it| &it.member).take(count_max);
+        let members = self.members.iter().map(|waiting| &waiting.member).take(count_max);
         let count_max =
-            members.clone().position(|it| !it.writes()).map_or(members.len(), |at| at + 1);
-        members.take(count_max).take_while(|it| can_join(it)).count()
+            members.clone().position(|member| !member.writes()).map_or(members.len(), |at| at + 1);
+        members.take(count_max).take_while(|member| can_join(member)).count()
     }
 
     /// Sends the first members at once, and keeps those without a result, which have not run.
@@ -277,9 +290,9 @@ impl Runner {
     ) -> usize {
         let (sent, id) = (self.take_first(count), coordinator.ids.next());
         quiescence::begin_command();
-        call::send((0..).zip(&sent).map(|(index, it)| {
+        call::send((0..).zip(&sent).map(|(index, member)| {
             let position = SequencePosition { id, index, count: count as u32 };
-            let step = step(&Program::of(&it.member), Condition::InSequence(position));
+            let step = step(&Program::of(&member.member), Condition::InSequence(position));
             SlotRequest { task_part_id: index, ..step }
         }));
         let mut answered = BTreeSet::new();
@@ -293,7 +306,7 @@ impl Runner {
         let base = if answered.len() < count { answered.len() } else { self.sequence_members_max };
         self.sequence_members_max = (2 * base).clamp(1, BATCH_MEMBERS_MAX);
         let unanswered = sent.into_iter().enumerate().filter(|(at, _)| !answered.contains(at));
-        unanswered.rev().for_each(|(_, it)| self.members.push_front(it));
+        unanswered.rev().for_each(|(_, member)| self.members.push_front(member));
         answered.len()
     }
 
@@ -302,7 +315,8 @@ impl Runner {
         Path::PipelineMemberAlone.count();
         let program = Program::of(&first.member);
         let earlier = EarlierAttempts { has_left_slot: true, ..EarlierAttempts::default() };
-        let result = coordinator.execute(&program, earlier).await.and_then(|it| program.reply(it));
+        let result =
+            coordinator.execute(&program, earlier).await.and_then(|replies| program.reply(replies));
         wait::for_spawned_tasks().await;
         self.reply(&first, &result);
     }

@@ -159,11 +159,11 @@ impl Queues {
     pub(crate) fn return_expired(&mut self, env: &mut ShardEnv) {
         self.queue_by_slot.retain(|_, (_, until)| env.context.now.moment < *until);
         for queue in self.waiting.values_mut() {
-            queue.retain(|it| {
-                let has_expired = it.expires_at <= env.context.now.moment;
+            queue.retain(|submission| {
+                let has_expired = submission.expires_at <= env.context.now.moment;
                 if has_expired {
-                    self.bytes -= it.bytes;
-                    it.send_back(env);
+                    self.bytes -= submission.bytes;
+                    submission.send_back(env);
                 }
                 !has_expired
             });

@@ -23,7 +23,7 @@ impl Unresolved {
                 match send(Step::Status(id), decision_slot).await {
                     Some(StepAnswer::Done) => _ = send(Step::Apply(id), slot).await,
                     status @ (Some(StepAnswer::Lost) | None)
-                        if with_shard(|it| it.env.context.is_cache()) =>
+                        if with_shard(|shard| shard.env.context.is_cache()) =>
                     {
                         resolve_in_cache(id, slot, decision_slot, status.is_some()).await;
                     }
@@ -33,10 +33,13 @@ impl Unresolved {
             }
             Self::Staged { id, slot, other_slots } => {
                 Path::ResolvedStagedIntent.count();
-                let checks = other_slots.iter().map(|it| request(id, CommitStep::Check, *it));
+                // "Parallel commit", rules 2 and 5: the attempt has committed if every intent is
+                // durable, and never can if a slot has neither an intent nor locks. After any other
+                // answer, the slot asks again later.
+                let checks = other_slots.iter().map(|other| request(id, CommitStep::Check, *other));
                 let answers: Vec<_> =
-                    call_steps(checks.collect()).await.map(|it| Some(it.ok()?.0)).collect();
-                if answers.iter().all(|it| *it == Some(StepAnswer::Done)) {
+                    call_steps(checks.collect()).await.map(|answer| Some(answer.ok()?.0)).collect();
+                if answers.iter().all(|answer| *answer == Some(StepAnswer::Done)) {
                     decide_and_apply(id, slot, other_slots, Vec::new()).await;
                 } else if answers.contains(&Some(StepAnswer::Lost)) {
                     _ = call::slot(request(id, CommitStep::Cancel, slot)).await;
@@ -58,8 +61,8 @@ impl Unresolved {
 async fn resolve_in_cache(id: AttemptId, slot: Slot, decision_slot: Slot, has_answered: bool) {
     let (era, has_stalled) = with_shard(|shard| {
         let local_slot = &shard.slots.local_slots[shard.slots.slot_index(slot)];
-        let mut holders = Locks::of(local_slot).into_iter().flat_map(|it| &it.holders);
-        let has_stalled = holders.any(|it| it.id == id && it.has_stalled());
+        let mut holders = Locks::of(local_slot).into_iter().flat_map(|locks| &locks.holders);
+        let has_stalled = holders.any(|holder| holder.id == id && holder.has_stalled());
         (stored::decision_era(&local_slot.table, &shard.env.context, id), has_stalled)
     });
     let is_outcome_lost = match era {
@@ -109,5 +112,7 @@ pub(super) async fn apply_intents_and_forget(
 }
 
 async fn send(step: Step<'_>, slot: Slot) -> Option<StepAnswer> {
-    StepAnswer::decode(call::slot(step.to(slot, Database::FIRST)).await).ok().map(|it| it.0)
+    StepAnswer::decode(call::slot(step.to(slot, Database::FIRST)).await)
+        .ok()
+        .map(|(answer, _)| answer)
 }

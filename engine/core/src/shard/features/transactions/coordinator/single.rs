@@ -178,7 +178,9 @@ impl Work for Single<'_> {
         }
         let contended = &earlier.contended_slots;
         let empty_keys = match EmptyKeys::command_of(program, contended) {
-            Some(it) => Box::pin(EmptyKeys::find(&coordinator.locator, it, contended)).await,
+            Some(command) => {
+                Box::pin(EmptyKeys::find(&coordinator.locator, command, contended)).await
+            }
             None => None,
         };
         let reduced =

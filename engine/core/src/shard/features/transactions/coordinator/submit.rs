@@ -99,7 +99,7 @@ impl Coordinator {
     pub(super) fn slot_for_sequence(&self, programs: &[Program<'_>; 2]) -> Slot {
         let [first, second] = programs
             .each_ref()
-            .map(|it| known_slots(&self.locator, it.commands.iter().copied(), &[]));
+            .map(|program| known_slots(&self.locator, program.commands.iter().copied(), &[]));
         let second = BTreeSet::from_iter(second);
         self.hot_slot(&programs[0], &first, &BTreeSet::new())
             .or_else(|| first.into_iter().min_by_key(|slot| (!second.contains(slot), *slot)))
@@ -157,7 +157,8 @@ impl Coordinator {
     fn hash_of_scripts(&self, program: &Program<'_>) -> Option<u64> {
         let hashes = program.scripts().map(|script| {
             script.with_args(|args| {
-                let has_hashtag = args.iter().nth(3).is_some_and(|it| hashtag(it).len() < it.len());
+                let has_hashtag =
+                    args.iter().nth(3).is_some_and(|key| hashtag(key).len() < key.len());
                 let variant = [script.database.number(), has_hashtag.into()];
                 self.hasher.hash(args.get(1)) ^ self.hasher.hash(&variant)
             })
@@ -168,7 +169,7 @@ impl Coordinator {
     pub(super) fn is_slow(&self, program: &Program<'_>) -> bool {
         with_clients(|Clients { hot_slots: HotSlots { slow_scripts, .. }, .. }, _, _| {
             !slow_scripts.is_empty()
-                && self.hash_of_scripts(program).is_some_and(|it| slow_scripts.contains(&it))
+                && self.hash_of_scripts(program).is_some_and(|hash| slow_scripts.contains(&hash))
         })
     }
 
@@ -199,7 +200,8 @@ impl Coordinator {
     /// Takes the report of the leader of `from`, to which the program was submitted.
     fn record_hot_slots(&self, program: &Program<'_>, from: Slot, slots: &[Slot], sent_at: Moment) {
         let known = known_slots(&self.locator, program.commands.iter().copied(), &[]);
-        let is_declared = |slot: &Slot| known.contains(slot) && known.iter().any(|it| it != slot);
+        let is_declared =
+            |slot: &Slot| known.contains(slot) && known.iter().any(|other| other != slot);
         let undeclared = slots.iter().min().filter(|_| !slots.iter().any(is_declared));
         let now = task::now().moment;
         let end = now + HOT_TIME + now.since(sent_at);
@@ -270,8 +272,9 @@ impl Coordinator {
                 return Err(Failure::of_command(answer));
             };
             self.record_hot_slots(program, slot, &hot_slots, sent_at);
-            split_exec_reply(reply)
-                .map_err(|it| if program.is_exec { it } else { Failure::of_command(it.reply) })
+            split_exec_reply(reply).map_err(|failure| {
+                if program.is_exec { failure } else { Failure::of_command(failure.reply) }
+            })
         };
         let result = match answer {
             Ok(reply) if StepAnswer::in_place_of(&reply).is_some() => return None,

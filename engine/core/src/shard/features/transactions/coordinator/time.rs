@@ -138,6 +138,9 @@ mod tests {
 
     #[test]
     fn a_wrong_clock_is_not_imposed_on_other_nodes() {
-        assert_eq!([7000, 13_000].map(|it| check(it, u64::MAX)), [Err(TimeChoice::PerSlot); 2]);
+        assert_eq!(
+            [7000, 13_000].map(|clock| check(clock, u64::MAX)),
+            [Err(TimeChoice::PerSlot); 2]
+        );
     }
 }

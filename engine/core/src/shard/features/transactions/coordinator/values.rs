@@ -113,7 +113,7 @@ impl<'a> Values<'a> {
 
     fn can_hold(&self, more_bytes: usize) -> bool {
         let bytes = self.held_bytes + more_bytes;
-        bytes <= HELD_BYTES_ALLOWED || bytes <= with_shard(|it| it.env.context.memory.limit())
+        bytes <= HELD_BYTES_ALLOWED || bytes <= with_shard(|shard| shard.env.context.memory.limit())
     }
 
     fn hold(&mut self, bytes: usize) -> Result<(), AttemptError> {

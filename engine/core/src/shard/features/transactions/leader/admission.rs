@@ -59,6 +59,8 @@ impl SlotLocks for Locks {
             }
             // Otherwise a client would conflict with its own previous transaction.
             Some(step) if !is_contended && self.will_unlock_soon(&step) => Admission::Blocked,
+            // "Group commit": `Submit` overtakes too, or a batch and its next members could
+            // deadlock.
             _ => Admission::Overtakes,
         }
     }
@@ -98,8 +100,11 @@ impl Locks {
             return false;
         }
         let footprint = step.footprint().unwrap_or(Footprint::WholeSlot);
-        let mut rivals =
-            self.holders.iter().filter(|it| it.id != id && it.has_locked(&footprint)).peekable();
+        let mut rivals = self
+            .holders
+            .iter()
+            .filter(|holder| holder.id != id && holder.has_locked(&footprint))
+            .peekable();
         rivals.peek().is_some() && rivals.all(LockHolder::is_about_to_unlock)
     }
 }

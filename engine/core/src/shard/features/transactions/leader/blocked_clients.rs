@@ -63,7 +63,7 @@ impl Demand {
         match earlier {
             Some(earlier) if earlier.key.id != key.id => earlier,
             _ => {
-                let count = earlier.map_or(0, |it| it.count);
+                let count = earlier.map_or(0, |earlier| earlier.count);
                 let count = count + usize::from(key.awaited == Awaited::SortedSet);
                 Self { count: count.max(key.length), key }
             }
@@ -98,7 +98,7 @@ impl WokenClients {
     }
 
     fn unserved(&self) -> impl Iterator<Item = RequestKey> {
-        self.queues.iter().flat_map(|it| &it.waits[it.served_count..]).copied()
+        self.queues.iter().flat_map(|queue| &queue.waits[queue.served_count..]).copied()
     }
 
     /// Whether a client that still waits has not sent its take.
@@ -108,22 +108,24 @@ impl WokenClients {
 }
 
 fn is_waiting(replicas: &Replicas, wait: RequestKey) -> bool {
-    replicas.observers.standing.as_ref().is_some_and(|it| it.waiter_of(wait).is_some())
+    replicas.observers.standing.as_ref().is_some_and(|standing| standing.waiter_of(wait).is_some())
 }
 
 impl Participant<'_> {
     /// Whether a client would have to be served before a command that follows a write.
     pub(crate) fn has_blocked_client(&mut self, id: AttemptId) -> bool {
-        let mut holders = Locks::of(self.local_slot()).into_iter().flat_map(|it| &it.holders);
+        let mut holders = Locks::of(self.local_slot()).into_iter().flat_map(|locks| &locks.holders);
         // Otherwise one step may have the commands of several members.
-        if holders.any(|it| it.id == id && !it.writes.records.is_empty())
+        if holders.any(|holder| holder.id == id && !holder.writes.records.is_empty())
             && self.env.context.members.supports(RELEASE_0_6)
         {
             return self.serve_blocked_clients(id).is_some();
         }
-        let holders = Locks::of(self.local_slot()).into_iter().flat_map(|it| &it.holders);
-        holders.flat_map(|it| it.woken_clients.unserved()).next().is_some()
-            || self.replicas.observers.standing.iter().any(|it| it.has_waiter_in(self.slot))
+        let holders = Locks::of(self.local_slot()).into_iter().flat_map(|locks| &locks.holders);
+        let has_woken_client =
+            holders.flat_map(|holder| holder.woken_clients.unserved()).next().is_some();
+        let standing = self.replicas.observers.standing.as_ref();
+        has_woken_client || standing.is_some_and(|standing| standing.has_waiter_in(self.slot))
     }
 
     /// The answer for a batch of release 0.5.0, which ends if a client can be served.
@@ -133,7 +135,7 @@ impl Participant<'_> {
 
     /// Lets the blocked clients pop from an attempt's writes so far.
     pub(super) fn serve_blocked_clients(&mut self, id: AttemptId) -> Option<Unserved> {
-        self.locks().holder(id).filter(|it| !it.writes.records.is_empty())?;
+        self.locks().holder(id).filter(|holder| !holder.writes.records.is_empty())?;
         if self.serve_woken_clients(id).is_none() {
             return Some(Unserved::UntilCommit);
         }
@@ -147,7 +149,9 @@ impl Participant<'_> {
     /// precedes a vote, or younger clients could get the last member's elements.
     pub(super) fn serve_woken_clients(&mut self, id: AttemptId) -> Option<()> {
         for queue in 0..self.locks().holder(id)?.woken_clients.queues.len() {
-            self.is_executing(id).then_some(())?;
+            if !self.is_executing(id) {
+                return None;
+            }
             while self.serve_next_client(id, queue)? {}
         }
         Some(())
@@ -200,7 +204,7 @@ impl Participant<'_> {
             return false;
         };
         let wait = (work.head.source.node, work.head.source.shard, wait);
-        let batch = standing.waiter_of(wait).and_then(|it| standing.waiters.take_batch(it));
+        let batch = standing.waiter_of(wait).and_then(|waiter| standing.waiters.take_batch(waiter));
         let can_pop = |id: &AttemptId| {
             mode == TakeMode::First
                 && self.env.context.members.supports(RELEASE_0_5)
@@ -226,14 +230,19 @@ impl Participant<'_> {
             return None;
         };
         let receipt = Receipt { key, number, is_repeat: false };
-        (!self.env.context.members.over.contains(&source.node)).then_some(())?;
+        if self.env.context.members.over.contains(&source.node) {
+            return None;
+        }
         let blocking = with_args(&encode_command(command), |args| {
             Blocking::parse(piccolo_command::resolve(args).ok()?, args)
         })??;
         blocking.return_place()?;
         let expiry = self.look_up(id, database, b"PEXPIRETIME", command[blocking.keys.start])?;
+        // A trial run shows whether the pop succeeds with a short reply, and keeps no write.
         let (_, reply) = self.run_own_step(id, database, RunMode::Unlocked, resp3, command)?;
-        (reply.len() <= REPLY_BYTES_MAX && value::array_items(&reply).is_some()).then_some(())?;
+        if reply.len() > REPLY_BYTES_MAX || value::array_items(&reply).is_none() {
+            return None;
+        }
         let (_, reply) = self
             .run_own_step(id, database, RunMode::Keep, resp3, command)
             .filter(|(answer, _)| *answer == StepAnswer::Wrote)?;
@@ -248,27 +257,31 @@ impl Participant<'_> {
             && replicas.may_serve(&env.context, slot_index)
             && Locks::of_mut(&mut replicas.local_slots[slot_index].transition_state)
                 .and_then(|locks| locks.holder(id))
-                .is_some_and(|it| it.decision_slot.is_none() && it.release != Release::Pending)
+                .is_some_and(|holder| {
+                    holder.decision_slot.is_none() && holder.release != Release::Pending
+                })
     }
 
     /// Without such a key, returns the state of the blocked clients: in doubt, `Servable`.
     fn find_filled_key(&mut self, id: AttemptId) -> Result<FilledKey, BlockedClients> {
         use BlockedClients::Servable;
-        self.is_executing(id).then_some(()).ok_or(Servable)?;
+        if !self.is_executing(id) {
+            return Err(Servable);
+        }
         let Self { ref mut replicas, slot, slot_index, .. } = *self;
         let locks = Locks::of_mut(&mut replicas.local_slots[slot_index].transition_state);
-        let holder = locks.and_then(|it| it.holder(id)).ok_or(Servable)?;
+        let holder = locks.and_then(|locks| locks.holder(id)).ok_or(Servable)?;
         let standing = replicas.observers.standing.iter();
-        let awaited =
-            standing.flat_map(|it| it.waiters.keys_of_holding_waiters(keys_of_slot(slot)));
+        let awaited = standing
+            .flat_map(|standing| standing.waiters.keys_of_holding_waiters(keys_of_slot(slot)));
         let awaited: Vec<_> = awaited.take(AWAITED_KEYS_MAX + 1).collect();
         match awaited.len() {
             0 => return Err(BlockedClients::None),
             1..=AWAITED_KEYS_MAX => {}
             _ => return Err(Servable),
         }
-        let changed = awaited.iter().filter(|it| holder.writes.may_change(it.key));
-        let changed: Vec<_> = changed.map(|it| (it.id, it.key.to_vec(), it.awaited)).collect();
+        let changed = awaited.iter().filter(|key| holder.writes.may_change(key.key));
+        let changed: Vec<_> = changed.map(|key| (key.id, key.key.to_vec(), key.awaited)).collect();
         for (key_id, key, awaited) in changed {
             if let length @ 1.. = self.length_of(id, key_id.1, &key, awaited).ok_or(Servable)? {
                 return Ok(FilledKey { id: key_id, key, awaited, length: length as usize });

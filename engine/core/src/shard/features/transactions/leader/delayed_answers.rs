@@ -73,9 +73,9 @@ impl Participant<'_> {
     /// Answers a `Replace`, now or later.
     pub(super) fn send_replaced(&mut self, id: AttemptId, requester: Requester, answer: Replaced) {
         let has_written = answer.replies.iter().any(|(_, has_written)| *has_written);
-        if has_written && has_issued_permits(self.replicas, self.slot)
-            || self.replicas.change_awaiting_holder(self.slot).is_some()
-            || answer.obstacle == Some(Obstacle::WokenClient)
+        let outdates_permits = has_written && has_issued_permits(self.replicas, self.slot);
+        let may_have_read_ahead = self.replicas.change_awaiting_holder(self.slot).is_some();
+        if outdates_permits || may_have_read_ahead || answer.obstacle == Some(Obstacle::WokenClient)
         {
             self.delay(id, requester, Answer::Replace(answer));
         } else {
@@ -103,7 +103,7 @@ impl DelayedAnswers {
     #[inline(never)]
     pub(crate) fn send_due(&mut self, replicas: &Replicas, env: &mut ShardEnv) {
         let now = env.context.now;
-        for due in self.0.extract_if(.., |it| !it.must_wait(replicas, now.moment)) {
+        for due in self.0.extract_if(.., |delayed| !delayed.must_wait(replicas, now.moment)) {
             env.reply_long(due.requester, due.answer.encode_at(now.wall));
         }
     }
@@ -113,10 +113,11 @@ impl DelayedAnswer {
     /// An attempt that has lost its locks cannot commit, and so awaits nothing.
     fn must_wait(&self, replicas: &Replicas, now: Moment) -> bool {
         let locks = Locks::of(&replicas.local_slots[replicas.slot_index(self.slot)]);
-        let holder = locks.and_then(|it| it.holders.iter().find(|holder| holder.id == self.id));
-        holder.is_some_and(|it| {
+        let holder =
+            locks.and_then(|locks| locks.holders.iter().find(|holder| holder.id == self.id));
+        holder.is_some_and(|holder| {
             has_issued_permits(replicas, self.slot)
-                || now.since(self.since) < TAKE_WAIT_MAX && it.woken_clients.lack_take(replicas)
+                || now.since(self.since) < TAKE_WAIT_MAX && holder.woken_clients.lack_take(replicas)
         })
     }
 }

@@ -104,8 +104,8 @@ impl Participant<'_> {
             && self
                 .locks()
                 .holder(id)
-                .map(|it| it.unlocked_part(footprint))
-                .is_some_and(|it| is_held(self.replicas, self.slot, &it));
+                .map(|holder| holder.unlocked_part(footprint))
+                .is_some_and(|part| is_held(self.replicas, self.slot, &part));
         let locks = locks_mut(self.replicas, self.slot_index);
         // New locks must not keep a request waiting that needs the whole slot, as a script does.
         let jumps_queue = has_waiters && !locks.holders.is_empty() && locks.holder(id).is_none();
@@ -151,7 +151,7 @@ impl Participant<'_> {
     /// Executes a `Run` that has the number [`UNCOUNTED_STEP`].
     pub(super) fn run_uncounted_step(&mut self, database: Database, run: &Run<'_>) -> Vec<u8> {
         let answer = self.run_step(database, run, false);
-        self.locks().holder(run.id).map(|it| it.steps.remove(&UNCOUNTED_STEP));
+        self.locks().holder(run.id).map(|holder| holder.steps.remove(&UNCOUNTED_STEP));
         answer
     }
 
@@ -229,7 +229,7 @@ impl Participant<'_> {
             Some(_) if is_aborted => return reply,
             // The step has only deleted expired keys, and a commit of that would be refused.
             Some(_) if self.env.context.read_only.is_on => {
-                self.locks().holder(id).into_iter().for_each(|it| it.writes.drop_copies());
+                self.locks().holder(id).into_iter().for_each(|holder| holder.writes.drop_copies());
                 Ok(StepAnswer::Read)
             }
             Some(change) if mode == RunMode::Keep => self.keep(run, change),
@@ -280,7 +280,7 @@ impl Participant<'_> {
                 let hash = context.hasher.hash(key);
                 match table.collection(hash, key) {
                     Ok(Some(fields)) if fields.has_expiring_fields() => add(&bounds),
-                    _ => add(table.get(hash, key).and_then(|it| it.expires).as_slice()),
+                    _ => add(table.get(hash, key).and_then(|entry| entry.expires).as_slice()),
                 }
             }
         }
@@ -397,7 +397,8 @@ impl TentativeStep<'_> {
         match writes.place(&reads, originals.tables, hasher) {
             Place::Slot(records) => {
                 let mut keyspace = view.open(table, changes, lookups);
-                let change = keyspace.run_tentatively(&records, spare, |it| execute(it, reply));
+                let change =
+                    keyspace.run_tentatively(&records, spare, |keyspace| execute(keyspace, reply));
                 return Some((change.ok()?, records.len()));
             }
             Place::CopiesOfAllWrites => _ = writes.copy_all_writes(&mut originals)?,
@@ -414,7 +415,7 @@ impl TentativeStep<'_> {
             // The undo log saves only entries that are older than the execution.
             let view = KeyspaceSettings { version: version.next(), ..view };
             let mut keyspace = view.open(&mut copies.tables, changes, lookups);
-            keyspace.run_tentatively(&[], spare, |it| execute(it, reply)).ok()?
+            keyspace.run_tentatively(&[], spare, |keyspace| execute(keyspace, reply)).ok()?
         } else {
             let mut keyspace = view.open(&mut copies.tables, changes, lookups);
             execute(&mut keyspace, reply);

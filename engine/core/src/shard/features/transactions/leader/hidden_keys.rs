@@ -1,7 +1,8 @@
 //! Large values, which are replicated in pages before their attempt commits.
 //!
 //! The pages are ordinary changes of a *hidden key* in the system database. The attempt's writes
-//! only rename that key. `docs/internals/two-phase-commit.md` has the rules.
+//! only rename that key. The numbered rules are those of "Large values" in
+//! `docs/internals/two-phase-commit.md`.
 
 use piccolo_schema::database::Database;
 use piccolo_schema::features::RELEASE_0_6;
@@ -68,10 +69,11 @@ impl Participant<'_> {
         if let Some(error) = fault.or_else(|| self.replicas.read_only_error(&self.env.context)) {
             return Err(error);
         }
+        // Rule 6: an older member would never delete a hidden key.
         let (now, is_supported) =
             (self.env.context.now.moment, self.env.context.all_members_have_0_6());
-        let is_next = |it: &&mut LockHolder| {
-            it.steps.len() == page.step_count as usize && it.decision_slot.is_none()
+        let is_next = |holder: &&mut LockHolder| {
+            holder.steps.len() == page.step_count as usize && holder.decision_slot.is_none()
         };
         let Some(holder) = self.locks().holder(id).filter(is_next).filter(|_| is_supported) else {
             return Ok((Lost, Durability::None));
@@ -80,7 +82,9 @@ impl Participant<'_> {
         if page.offset == 0 {
             self.add_hidden_key(id, page)?;
         }
-        Ok(self.continue_value(id, page).map_or((Lost, Durability::None), |it| (Done, it)))
+        Ok(self
+            .continue_value(id, page)
+            .map_or((Lost, Durability::None), |durability| (Done, durability)))
     }
 
     fn add_hidden_key(&mut self, id: AttemptId, page: &ValuePage) -> Result<(), &'static str> {
@@ -106,8 +110,8 @@ impl Participant<'_> {
     /// writes. `None` if the page does not fit.
     fn continue_value(&mut self, id: AttemptId, page: &ValuePage) -> Option<Durability> {
         let &ValuePage { database, ref key, offset, ref records, .. } = page;
-        let hidden = self.locks().hidden_keys.iter_mut().rfind(|it| it.attempt == id);
-        let hidden = hidden.filter(|it| it.written_bytes == offset)?;
+        let hidden = self.locks().hidden_keys.iter_mut().rfind(|hidden| hidden.attempt == id);
+        let hidden = hidden.filter(|hidden| hidden.written_bytes == offset)?;
         hidden.written_bytes += records.len();
         let (name, mut result) = (&hidden.name.clone(), None);
         if records.is_empty() {
@@ -122,7 +126,9 @@ impl Participant<'_> {
             return Some(Durability::None);
         }
         self.mutate(|keyspace| {
-            in_system_database(keyspace, |it| result = it.restore_part(it.key(name), records).ok());
+            in_system_database(keyspace, |keyspace| {
+                result = keyspace.restore_part(keyspace.key(name), records).ok()
+            });
         });
         self.replicas.charge_turn(records.len());
         let interval = SYNC_INTERVAL_BYTES.get();
@@ -132,15 +138,18 @@ impl Participant<'_> {
         })
     }
 
-    /// Whether the node can take another value, beside those that this shard has yet to receive.
+    /// Rule 5: whether the node can take another value, beside those that this shard has yet to
+    /// receive.
     fn has_room_for(&self, value_bytes: usize) -> bool {
         let Self { replicas, env: ShardEnv { context, .. }, .. } = self;
         let locks_of = |slot| Locks::of(&replicas.local_slots[replicas.slot_index(slot)]);
         let (mut total_bytes, mut missing_bytes) = (value_bytes, value_bytes);
-        for it in replicas.locked_slots.iter().filter_map(locks_of).flat_map(|it| &it.hidden_keys) {
-            total_bytes = total_bytes.saturating_add(it.value_bytes);
-            missing_bytes =
-                missing_bytes.saturating_add(it.value_bytes.saturating_sub(it.written_bytes));
+        for hidden in
+            replicas.locked_slots.iter().filter_map(locks_of).flat_map(|locks| &locks.hidden_keys)
+        {
+            total_bytes = total_bytes.saturating_add(hidden.value_bytes);
+            missing_bytes = missing_bytes
+                .saturating_add(hidden.value_bytes.saturating_sub(hidden.written_bytes));
         }
         if value_bytes <= EXCESS_VALUE_BYTES_MAX && total_bytes <= SHARD_RECORD_BYTES_MAX {
             return true;
@@ -157,9 +166,10 @@ impl Participant<'_> {
     }
 }
 
-/// Deletes the hidden keys that no attempt is going to rename, and forgets the renamed ones.
+/// Rules 1 and 2: deletes the hidden keys that no attempt is going to rename, and forgets the
+/// renamed ones.
 pub(super) fn remove_unused(replicas: &mut Replicas, env: &mut ShardEnv, slot_index: usize) {
-    if Locks::of(&replicas.local_slots[slot_index]).is_none_or(|it| it.hidden_keys.is_empty())
+    if Locks::of(&replicas.local_slots[slot_index]).is_none_or(|locks| locks.hidden_keys.is_empty())
         || !replicas.may_serve(&env.context, slot_index)
         || !replicas.has_disks_for_change(env, replicas.slot_at(slot_index))
     {
@@ -167,17 +177,17 @@ pub(super) fn remove_unused(replicas: &mut Replicas, env: &mut ShardEnv, slot_in
     }
     let transition = &mut replicas.local_slots[slot_index].transition_state;
     let Some(Locks { holders, hidden_keys, .. }) = Locks::of_mut(transition) else { return };
-    let is_unused = |key: &mut HiddenKey| !holders.iter().any(|it| key.is_used_by(it));
+    let is_unused = |key: &mut HiddenKey| !holders.iter().any(|holder| key.is_used_by(holder));
     for HiddenKey { name, .. } in hidden_keys.extract_if(.., is_unused).collect::<Vec<_>>() {
         replicas.mutate_and_replicate(env, slot_index, |keyspace| {
-            in_system_database(keyspace, |it| {
-                Path::UnusedHiddenKey.count_if(it.remove(it.key(&name)));
+            in_system_database(keyspace, |keyspace| {
+                Path::UnusedHiddenKey.count_if(keyspace.remove(keyspace.key(&name)));
             });
         });
     }
 }
 
-/// A name whose hash is below that of the page's key, unless hardly any is. A snapshot or a
+/// Rule 3: a name whose hash is below that of the page's key, unless hardly any is. A snapshot or a
 /// checkpoint that has passed the key then has the whole value, and needs only the rename.
 fn name_for(hasher: &KeyHasher, id: AttemptId, page: &ValuePage) -> Vec<u8> {
     let mut name = [VALUE_PREFIX, &id.0, &page.step_count.to_le_bytes(), &[0; 2]].concat();

@@ -49,7 +49,8 @@ pub(crate) fn count_keys_with_intents(
     let mut counts = BTreeMap::new();
     for_each_intent(replicas, context, &led, |slot, tables, copies| {
         let of_clients = tables.iter().filter(|(database, _)| *database != Database::SYSTEM);
-        let replaced = of_clients.map(|(database, it)| copies.replaced(database, it).keys).sum();
+        let replaced =
+            of_clients.map(|(database, keys)| copies.replaced(database, keys).keys).sum();
         let count = counts.entry(slot).or_insert_with(|| tables.len());
         *count = (*count + copies.tables.len()).saturating_sub(replaced);
     });
@@ -68,8 +69,9 @@ fn for_each_intent(
     for slot in locked_slots.iter().filter(|slot| slots.contains(*slot)) {
         let LocalSlot { table, transition_state, .. } =
             &mut local_slots[partition.slot_index(slot)];
-        let holders = Locks::of_mut(transition_state).into_iter().flat_map(|it| &mut it.holders);
-        for holder in holders.filter(|it| it.decision_slot.is_some()) {
+        let holders =
+            Locks::of_mut(transition_state).into_iter().flat_map(|locks| &mut locks.holders);
+        for holder in holders.filter(|holder| holder.decision_slot.is_some()) {
             table.modify_and_update_totals(totals, slot, |tables| {
                 let mut from =
                     Originals { tables, hasher, version: Version::ZERO, applied_bytes: 0 };

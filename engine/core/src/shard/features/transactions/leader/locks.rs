@@ -206,7 +206,7 @@ impl LockHolder {
             _ if self.locks_whole_slot => Footprint::Keys(Vec::new()),
             Footprint::WholeSlot => Footprint::WholeSlot,
             Footprint::Keys(keys) => Footprint::Keys(
-                keys.iter().copied().filter(|it| !self.keys.contains(*it)).collect(),
+                keys.iter().copied().filter(|key| !self.keys.contains(*key)).collect(),
             ),
         }
     }
@@ -274,14 +274,18 @@ pub(crate) fn renew_all(replicas: &mut Replicas, id: AttemptId, now: Moment) {
         let transition = &mut local_slots[partition.slot_index(slot)].transition_state;
         let Some(locks) = Locks::of_mut(transition) else { continue };
         // Other attempts wait for a staged intent until its first resolution.
-        if let Some(holder) = locks.holder(id).filter(|it| it.intent_version.is_none()) {
+        if let Some(holder) = locks.holder(id).filter(|holder| holder.intent_version.is_none()) {
             holder.active_at = now;
             // A long script would otherwise wait for a revocation in each of thousands of slots.
             if holder.decision_slot.is_none() && !holder.writes.records.is_empty() {
                 read_permits.pause_grants(now);
             }
         }
-        locks.decisions.iter_mut().filter(|it| it.id == id).for_each(|it| it.active_at = now);
+        locks
+            .decisions
+            .iter_mut()
+            .filter(|decision| decision.id == id)
+            .for_each(|decision| decision.active_at = now);
     }
 }
 
@@ -292,9 +296,15 @@ pub(crate) fn unlock(
     id: AttemptId,
 ) -> Option<LockHolder> {
     let holders = &mut locks_mut(replicas, slot_index).holders;
-    let mut holder = holders.extract_if(.., |it| it.id == id).next()?;
-    debug_assert!(holders.iter().all(|it| it.id != id), "an attempt has one holder in a slot");
-    debug_assert!(!holders.iter().any(|it| it.shares_lock_with(&holder)), "locks are exclusive");
+    let mut holder = holders.extract_if(.., |holder| holder.id == id).next()?;
+    debug_assert!(
+        holders.iter().all(|other| other.id != id),
+        "an attempt has one holder in a slot"
+    );
+    debug_assert!(
+        !holders.iter().any(|other| other.shares_lock_with(&holder)),
+        "locks are exclusive"
+    );
     debug_assert!(holder.has_locked_its_writes(), "an attempt writes only keys that it has locked");
     holder.writes.drop_copies();
     replicas.on_unlocked(slot_index);

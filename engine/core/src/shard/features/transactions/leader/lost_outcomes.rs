@@ -10,17 +10,17 @@ use crate::shard::protocol::step::{AttemptId, StepAnswer};
 
 impl Participant<'_> {
     pub(super) fn check_era(&self, era: Era) -> StepAnswer {
-        let is_same = self.replicas.group(self.slot).is_some_and(|it| it.era() == era);
+        let is_same = self.replicas.group(self.slot).is_some_and(|group| group.era() == era);
         if is_same { StepAnswer::Done } else { StepAnswer::Lost }
     }
 
     pub(super) fn delete_keys_of_intent(&mut self, id: AttemptId) -> StepAnswer {
         self.remove_empty_intent(id);
-        if self.locks().holder(id).is_some_and(|it| it.decision_slot.is_some())
+        if self.locks().holder(id).is_some_and(|holder| holder.decision_slot.is_some())
             && let Some(mut holder) = self.end_attempt(id)
         {
             (holder.writes.records, holder.events) = (deletions_for(&holder.writes.records), None);
-            self.apply_writes(holder, |it| stored::remove_intent(it, id));
+            self.apply_writes(holder, |keyspace| stored::remove_intent(keyspace, id));
         }
         StepAnswer::Done
     }

@@ -1,5 +1,6 @@
 //! A slot's part in a parallel commit: all slots store their intents at once, and the attempt has
-//! committed as soon as every intent is stored.
+//! committed as soon as every intent is stored. The numbered rules are those of "Parallel commit"
+//! in `docs/internals/two-phase-commit.md`.
 //!
 //! | step | answers |
 //! |---|---|
@@ -46,11 +47,11 @@ pub(crate) fn is_supported(context: &Context) -> bool {
 pub(crate) fn is_only_being_read(replicas: &Replicas, context: &Context, slot: Slot) -> bool {
     let has_empty_intent = || {
         Locks::of(&replicas.local_slots[replicas.slot_index(slot)])
-            .is_some_and(|it| !it.empty_intents.is_empty())
+            .is_some_and(|locks| !locks.empty_intents.is_empty())
     };
     replicas.shard_of(slot) == context.index
-        && replicas.group(slot).is_some_and(|it| {
-            it.is_leader() && (it.durable_commit() == it.last() || has_empty_intent())
+        && replicas.group(slot).is_some_and(|group| {
+            group.is_leader() && (group.durable_commit() == group.last() || has_empty_intent())
         })
 }
 
@@ -95,7 +96,8 @@ impl Participant<'_> {
         self.end_step(head, requester, vote, voting);
     }
 
-    /// Takes no locks, so a slot that has neither locks nor an intent never gets that intent.
+    /// Rule 4: takes no locks, so a slot that has neither locks nor an intent never gets that
+    /// intent.
     fn stage(
         &mut self,
         id: AttemptId,
@@ -106,7 +108,8 @@ impl Participant<'_> {
         let (now, is_supported) = (self.env.context.now.moment, is_supported(&self.env.context));
         let (decides, version) =
             (decision_slot == self.slot, self.replicas.group(self.slot).map(Group::next_version));
-        let holder = self.locks().holder(id).filter(|it| it.steps.len() == step_count as usize);
+        let holder =
+            self.locks().holder(id).filter(|holder| holder.steps.len() == step_count as usize);
         let Some(holder) = holder else { return (Lost, Durability::None) };
         holder.writes.release_savepoints();
         let bytes = holder.writes.records.len();
@@ -122,13 +125,14 @@ impl Participant<'_> {
             disk.wal.require_staging_format();
         }
         if bytes == 0 {
-            // Without this intent, recovery could commit a write whose input a power cut has lost.
+            // Rule 3: without this intent, recovery could commit a write whose input a power cut
+            // has lost.
             self.install(id);
         } else {
-            self.mutate(|it| {
-                stored::put_intent(it, id, &intent);
+            self.mutate(|keyspace| {
+                stored::put_intent(keyspace, id, &intent);
                 if decides {
-                    stored::put_staged(it, id, other_slots);
+                    stored::put_staged(keyspace, id, other_slots);
                 }
             });
         }
@@ -153,17 +157,19 @@ impl Participant<'_> {
 
     fn check(&mut self, id: AttemptId) -> Vote {
         let locks = self.locks();
-        let version = match (locks.empty_intent(id).map(|it| it.intent_version), locks.holder(id)) {
-            (Some(version), _) => version,
-            (None, Some(holder)) if holder.decision_slot.is_some() => holder.intent_version,
-            (None, Some(_)) => return (Running, Durability::None),
-            (None, None) => return (Lost, Durability::Synced),
-        };
+        let version =
+            match (locks.empty_intent(id).map(|intent| intent.intent_version), locks.holder(id)) {
+                (Some(version), _) => version,
+                (None, Some(holder)) if holder.decision_slot.is_some() => holder.intent_version,
+                (None, Some(_)) => return (Running, Durability::None),
+                // Rule 5: only this answer lets a recovery cancel the attempt.
+                (None, None) => return (Lost, Durability::Synced),
+            };
         (Done, version.map_or(Durability::Synced, Durability::SyncedUpTo))
     }
 
     fn decide(&mut self, id: AttemptId) -> Vote {
-        if self.locks().holder(id).is_some_and(|it| it.is_staged())
+        if self.locks().holder(id).is_some_and(|holder| holder.is_staged())
             && let Some(holder) = self.unlock(id)
         {
             let other_slots = holder.staged_slots.clone();
@@ -177,7 +183,8 @@ impl Participant<'_> {
             return self.stored_outcome(id);
         }
         self.abort(id);
-        // Otherwise a power cut could bring the staged intent back, after the others are deleted.
+        // Rule 6: without the fsyncs, a power cut could bring the staged intent back after the
+        // others are deleted.
         (Skipped, Durability::Synced)
     }
 
@@ -189,15 +196,16 @@ impl Participant<'_> {
         }
     }
 
-    /// The empty intent tells a recovery that this slot has voted.
+    /// Applies the writes and unlocks. Rule 8: the empty intent tells a recovery that this slot has
+    /// voted.
     fn install(&mut self, id: AttemptId) -> Vote {
         if let Some(
             holder @ LockHolder { decision_slot: Some(decision_slot), intent_version, .. },
         ) = self.unlock(id)
         {
-            self.apply_writes(holder, |it| {
-                stored::remove_intent(it, id);
-                stored::put_intent(it, id, &stored::encode_intent(decision_slot, &[]));
+            self.apply_writes(holder, |keyspace| {
+                stored::remove_intent(keyspace, id);
+                stored::put_intent(keyspace, id, &stored::encode_intent(decision_slot, &[]));
             });
             let active_at = self.env.context.now.moment;
             self.locks().empty_intents.push(EmptyIntent {
@@ -211,8 +219,8 @@ impl Participant<'_> {
     }
 
     pub(super) fn remove_empty_intent(&mut self, id: AttemptId) {
-        if self.locks().empty_intents.extract_if(.., |it| it.id == id).count() > 0 {
-            self.mutate(|it| stored::remove_intent(it, id));
+        if self.locks().empty_intents.extract_if(.., |intent| intent.id == id).count() > 0 {
+            self.mutate(|keyspace| stored::remove_intent(keyspace, id));
         }
     }
 }

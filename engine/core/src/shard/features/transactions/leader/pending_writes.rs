@@ -105,7 +105,9 @@ impl PendingWrites {
     /// Adds the records of a step.
     pub(crate) fn append(&mut self, records: Vec<u8>) {
         self.step_count += u32::from(!records.is_empty());
-        if let Some(missing) = self.copies.as_mut().and_then(|it| it.missing_records.as_mut()) {
+        if let Some(missing) =
+            self.copies.as_mut().and_then(|copies| copies.missing_records.as_mut())
+        {
             missing.extend_from_slice(&records);
         }
         if self.records.is_empty() {
@@ -144,11 +146,11 @@ impl PendingWrites {
         if *bytes < bytes_min && !*renames_hidden_key {
             return 0;
         }
-        ranges.sort_unstable_by_key(|it| it.start);
+        ranges.sort_unstable_by_key(|range| range.start);
         let (mut kept, mut start, bytes) = (Vec::new(), 0, *bytes);
         for range in ranges {
             if let Some(key) = hidden_key_in(&self.records[range.clone()]) {
-                self.hidden_keys.retain(|it| it != key);
+                self.hidden_keys.retain(|hidden| hidden != key);
             }
             kept.extend_from_slice(&self.records[start..range.start]);
             start = range.end;
@@ -196,7 +198,7 @@ impl PendingWrites {
 
     /// Applying all records again for each of many steps would take quadratic time.
     fn place_for_any_keys(&mut self, tables: &Tables, hasher: KeyHasher) -> Place {
-        if self.copies.as_ref().is_some_and(|it| it.has_all_keys) {
+        if self.copies.as_ref().is_some_and(|copies| copies.has_all_keys) {
             return Place::CopyOfSlot(Vec::new());
         }
         let before = self.repeated_bytes.max(SLOT_COPY_BYTES_MIN - 1);
@@ -219,7 +221,7 @@ impl PendingWrites {
 
     /// The records on which keys depend, unless their copies or records show that all are locked.
     fn records_unless_locked(&mut self, keys: &[&[u8]]) -> Option<Vec<u8>> {
-        if self.copies.as_ref().is_some_and(|it| it.count(keys) == keys.len()) {
+        if self.copies.as_ref().is_some_and(|copies| copies.count(keys) == keys.len()) {
             return None;
         }
         let index = self.index.get_or_insert_default().update(&self.records);
@@ -240,10 +242,10 @@ impl PendingWrites {
         hasher: KeyHasher,
     ) -> Place {
         let Self { records, index, copies, .. } = self;
-        if copies.as_ref().is_some_and(|it| it.has_all_records) {
+        if copies.as_ref().is_some_and(|copies| copies.has_all_records) {
             return Place::CopiesOfAllWrites;
         }
-        let copied_count = copies.as_ref().map_or(0, |it| it.count(keys));
+        let copied_count = copies.as_ref().map_or(0, |copies| copies.count(keys));
         if copied_count == keys.len() {
             return Place::CopiesOfItsKeys;
         }
@@ -269,7 +271,7 @@ impl PendingWrites {
 
     /// Copies all written keys, and applies their records. `None` if a record does not fit.
     pub(super) fn copy_all_writes(&mut self, from: &mut Originals<'_>) -> Option<&Copies> {
-        if !self.copies.as_ref().is_some_and(|it| it.has_all_records) {
+        if !self.copies.as_ref().is_some_and(|copies| copies.has_all_records) {
             self.copies = None;
             let mut copies = Copies::for_all(&self.records, from.tables, from.hasher);
             from.apply(&self.records, &mut copies)?;
@@ -308,7 +310,8 @@ impl PendingWrites {
                 && let index = index.get_or_insert_default().update(records)
                 && let Some(ranges) = index.ranges_by_key.get(*key)
             {
-                for hidden_key in ranges.iter().filter_map(|it| hidden_key_in(&records[it.clone()]))
+                for hidden_key in
+                    ranges.iter().filter_map(|range| hidden_key_in(&records[range.clone()]))
                 {
                     copies.add(hidden_key, from.tables, hasher);
                 }
@@ -344,7 +347,9 @@ impl Index {
     fn update(&mut self, records: &[u8]) -> &mut Self {
         for (database, record, range) in records_from(records, self.indexed_bytes) {
             let key = match record {
-                Record::Rename(_) => rename_of_hidden_key(database, record).map(|it| it.target),
+                Record::Rename(_) => {
+                    rename_of_hidden_key(database, record).map(|hidden| hidden.target)
+                }
                 _ => record.key(),
             };
             let Some(key) = key else {
@@ -368,7 +373,7 @@ impl Superseded {
         let is_superseded = |range: &&Range<usize>| {
             matches!(records::take_next(&mut &records[range.start..]),
                 Ok(Some((of, record))) if !matches!(record, Record::Delete(_))
-                    && rename_of_hidden_key(of, record).map_or(of, |it| it.database) == database)
+                    && rename_of_hidden_key(of, record).map_or(of, |hidden| hidden.database) == database)
         };
         for range in ranges.iter().rev().take_while(is_superseded) {
             self.renames_hidden_key |= hidden_key_in(&records[range.clone()]).is_some();
@@ -400,7 +405,7 @@ fn rename_of_hidden_key(database: Database, record: Record<'_>) -> Option<Rename
 /// The hidden key that an encoded record renames.
 fn hidden_key_in(mut record: &[u8]) -> Option<&[u8]> {
     let (database, record) = records::take_next(&mut record).ok()??;
-    rename_of_hidden_key(database, record).map(|it| it.key)
+    rename_of_hidden_key(database, record).map(|hidden| hidden.key)
 }
 
 fn concatenate(records: &[u8], ranges: impl IntoIterator<Item = Range<usize>>) -> Vec<u8> {

@@ -13,6 +13,7 @@ use super::Participant;
 use super::blocked_clients::{Demand, Unserved};
 use super::delayed_answers::has_issued_permits;
 use super::execution::UNCOUNTED_STEP;
+use super::locks::LockHolder;
 use crate::shard::context::Context;
 use crate::shard::features::messaging::leader::wake_waiters;
 use crate::shard::mesh::work::Requester;
@@ -94,7 +95,7 @@ impl Participant<'_> {
             return self.env.reply(requester, StepAnswer::Lost.encode());
         };
         let id = AttemptId(step.attempt);
-        if demand.is_some_and(|it| !self.wake_clients(id, &it)) {
+        if demand.is_some_and(|demand| !self.wake_clients(id, &demand)) {
             answer.obstacle = Some(Obstacle::BlockedClient);
         }
         self.send_replaced(id, requester, answer);
@@ -121,8 +122,11 @@ impl Participant<'_> {
     fn replace(&mut self, step: &Replace<'_>) -> Option<(Replaced, Option<Demand>)> {
         let id = AttemptId(step.attempt);
         Path::UndoneCalls.count_if(step.undone_count > 0);
+        // Rule 3: after a gap in the numbers, the slot has lost locks or calls, and must not go on.
         let is_next = match self.locks().holder(id) {
-            Some(it) => it.steps.len() == step.number as usize && it.decision_slot.is_none(),
+            Some(holder) => {
+                holder.steps.len() == step.number as usize && holder.decision_slot.is_none()
+            }
             None => step.number == 0,
         };
         let is_undone = is_next && (0..step.undone_count).all(|_| self.undo_call(id));
@@ -141,21 +145,22 @@ impl Participant<'_> {
         let (id, mut answer) = (AttemptId(step.attempt), Replaced { times, ..Replaced::default() });
         let (mut demand, mut reply_bytes) = (None::<Demand>, ReplyBytes::default());
         // Reading the CPU time is a system call.
-        let has_guesses = step.calls.iter().any(|it| !it.is_certain);
+        let has_guesses = step.calls.iter().any(|call| !call.is_certain);
         let clock = self.scripts.timer.time_limit.clock.filter(|_| has_guesses);
         let read_clock = || clock.map_or(Duration::ZERO, |read| read());
         let (started_at, mut step_time) = (read_clock(), Duration::ZERO);
         for call in &step.calls {
+            // "The budget": the coordinator cannot know how slow a needless call is.
+            let is_exhausted = |holder: &mut LockHolder| holder.guessed_time.is_exhausted();
             if !call.is_certain
-                && (step_time > CPU_TIME_MAX
-                    || self.locks().holder(id).is_some_and(|it| it.guessed_time.is_exhausted()))
+                && (step_time > CPU_TIME_MAX || self.locks().holder(id).is_some_and(is_exhausted))
             {
                 answer.obstacle.get_or_insert(Obstacle::Refusal);
                 break;
             }
 
-            // A later step can roll back to here. Between two members, the clients that are blocked
-            // on these keys get their turn.
+            // Rule 3: a later step can roll back to here. Rule 8: between two members, the clients
+            // that are blocked on these keys get their turn.
             let savepoint = self.savepoint(id, call);
             let unserved = call.options.begins_member.then(|| self.serve_blocked_clients(id));
             let result = match unserved.flatten() {
@@ -217,9 +222,10 @@ impl Participant<'_> {
         if reply_bytes.total > REPLY_BYTES_MAX || reply_bytes.guessed > reply_bytes_max as usize {
             return Err(Obstacle::Refusal);
         }
-        if let Some(it) = time.and_then(|_| TimeReport::take_from(&mut reply)) {
+        if let Some(report) = time.and_then(|_| TimeReport::take_from(&mut reply)) {
             let [_, next, last] = answer.times;
-            answer.times = [it.clock, it.next_expiry.min(next), it.last_expiry.max(last)];
+            answer.times =
+                [report.clock, report.next_expiry.min(next), report.last_expiry.max(last)];
         }
         answer.replies.push((reply.clone(), has_written));
         self.replicas.scratch.recycle_reply(reply);

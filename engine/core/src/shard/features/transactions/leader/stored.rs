@@ -62,7 +62,9 @@ pub(super) fn put_intent(keyspace: &mut Keyspace<'_>, id: AttemptId, intent: &[u
 
 pub(super) fn put_decision_era(keyspace: &mut Keyspace<'_>, id: AttemptId, era: Era) {
     let key = key_of(ERA_PREFIX, id, 0);
-    in_system_database(keyspace, |it| it.put(it.key(&key), &era.0.to_le_bytes(), None));
+    in_system_database(keyspace, |keyspace| {
+        keyspace.put(keyspace.key(&key), &era.0.to_le_bytes(), None)
+    });
 }
 
 /// The era of the decision slot when these tables got the attempt's intent.
@@ -192,13 +194,12 @@ pub(crate) fn has_transactions_unsupported_by(
         return false;
     };
     let has_parallel_commit = !locks.empty_intents.is_empty()
-        || locks.holders.iter().any(|it| it.is_staged() || it.intent_version.is_some());
+        || locks.holders.iter().any(|holder| holder.is_staged() || holder.intent_version.is_some());
     !locks.is_empty() && env.peers.on_old_release.contains(&node)
         || has_parallel_commit && env.peers.lacks(node, PARALLEL_COMMIT)
         || !locks.hidden_keys.is_empty() && env.peers.lacks(node, RELEASE_0_6)
         || env.peers.lacks(node, RELEASE_0_5 | RELEASE_0_6)
-            && locks
-                .holders
-                .iter()
-                .any(|it| env.peers.lacks(node, records::required_features(&it.writes.records)))
+            && locks.holders.iter().any(|holder| {
+                env.peers.lacks(node, records::required_features(&holder.writes.records))
+            })
 }

@@ -99,7 +99,7 @@ impl Participant<'_> {
         // not delay the answer. Other voters acknowledge what they have only in memory.
         let disks = &env.context.conditions.disks;
         let needs_own_fsync = || {
-            let is_durable = |voter: &NodeId| disks.of(*voter).is_some_and(|it| it.keeps_votes);
+            let is_durable = |voter: &NodeId| disks.of(*voter).is_some_and(|disk| disk.keeps_votes);
             !has_one_wal && (group.is_alone() || !group.config().voters.iter().all(is_durable))
         };
         let sync = match policy {
@@ -112,7 +112,8 @@ impl Participant<'_> {
 
         // A later leader may replace the change, so only a commit in this term counts.
         let leadership = (group.era(), group.term());
-        let version = if let Durability::SyncedUpTo(it) = durability { it } else { group.last() };
+        let version =
+            if let Durability::SyncedUpTo(version) = durability { version } else { group.last() };
         let needs_durable_commit =
             must_sync && policy != Some(SyncPolicy::Never) && !group.is_alone();
         let awaited_from_all = (durability == Durability::SyncedAndReplicated)
@@ -151,10 +152,10 @@ impl Participant<'_> {
         requester: Requester,
         id: AttemptId,
     ) {
-        let is_it = |vote: &&mut PendingVote| {
+        let is_awaited = |vote: &&mut PendingVote| {
             vote.slot == head.slot && vote.progress.is_some_and(|(voting, _)| voting == id)
         };
-        let Some(vote) = self.participants.votes.waiting.iter_mut().rfind(is_it) else {
+        let Some(vote) = self.participants.votes.waiting.iter_mut().rfind(is_awaited) else {
             return self.env.reply(requester, StepAnswer::Lost.encode());
         };
         vote.deadline = head.deadline;
@@ -185,12 +186,12 @@ fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVo
 
     // First, has a majority committed the change in the term of the step?
     let (era, term) = leadership;
-    let group = replicas.group(slot).filter(|it| it.era() == era);
+    let group = replicas.group(slot).filter(|group| group.era() == era);
     // The acknowledgement that commits the change can also complete a leader transfer.
-    let has_resigned = group.is_some_and(|it| it.has_resigned(term));
-    let group = group.filter(|it| it.term() == term);
+    let has_resigned = group.is_some_and(|group| group.has_resigned(term));
+    let group = group.filter(|group| group.term() == term);
     let commit = if vote.needs_durable_commit { Group::durable_commit } else { Group::committed };
-    let is_committed = group.is_some_and(|it| it.is_alone() || commit(it) >= version);
+    let is_committed = group.is_some_and(|group| group.is_alone() || commit(group) >= version);
     let is_leader = group.is_some_and(Group::is_leader);
     let awaits_voter = group.zip(vote.awaited_from_all).is_some_and(|(group, (version, until))| {
         let keeps_up = |node| group.is_synced(node) && env.peers.is_reachable(node);
@@ -214,9 +215,10 @@ fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVo
     }
 
     // A leader that is deposed before the commit cannot tell whether its successor has the change.
+    let is_deposed = vote.version != Version::ZERO && !is_leader;
     if vote.version == Version::ZERO && is_durable && !awaits_voter {
         env.reply(requester, answer);
-    } else if vote.version != Version::ZERO && !is_leader || deadline <= now {
+    } else if is_deposed || deadline <= now {
         env.answer(requester, Answer::Unknown);
     } else {
         if vote.progress.is_some_and(|(_, reported_at)| reported_at <= now) {

@@ -37,6 +37,6 @@ pub(crate) fn watch_record_count(replicas: &Replicas) -> usize {
         .local_slots
         .iter()
         .filter_map(|local_slot| local_slot.table.watches.as_ref())
-        .map(|it| it.len())
+        .map(|watches| watches.len())
         .sum()
 }

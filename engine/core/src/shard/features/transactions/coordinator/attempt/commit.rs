@@ -21,7 +21,7 @@ pub(super) const PREPARE_TIME_MAX: Duration = Duration::from_secs(30);
 impl Attempt {
     /// The lowest slot with writes holds the decision.
     pub(super) fn decision_and_prepared_slots(&self) -> (Option<Slot>, Vec<Slot>) {
-        let decision_slot = self.participants.iter().find(|it| it.1.has_writes).map(|it| *it.0);
+        let decision_slot = self.written_slots().next();
         let prepared = self.participants.iter().filter(|(slot, participant)| {
             Some(**slot) != decision_slot && self.stores_intent(participant)
         });

@@ -1,5 +1,6 @@
 //! Guesses the reply to a call: the last confirmed one at the same place in its script, or else
-//! that to a similar call of its run, or else that for an absent key. Only speed depends on it.
+//! that to a similar call of its run, or else that for an absent key (`docs/internals/passes.md`,
+//! rule 2). Only speed depends on it.
 
 use std::collections::BTreeMap;
 
@@ -40,15 +41,15 @@ impl ScriptKeys {
     pub(crate) fn new(hasher: KeyHasher, user: &[u8], args: &Args<'_>) -> Self {
         let keys = forwarded_keys(args).unwrap_or_default().take(DISTINCT_KEYS_MAX);
         let keys = keys.map(|at| hasher.hash(args.get(at))).collect();
-        Self { hasher, script: [args.get(1), user].map(|it| hasher.hash(it)), keys }
+        Self { hasher, script: [args.get(1), user].map(|word| hasher.hash(word)), keys }
     }
 
     pub(super) fn site_of(&self, Call { body, options }: &Call) -> Option<CallSite> {
         let Self { hasher, script: [script, user], .. } = *self;
         with_args(body, |args| {
-            let key = args.iter().nth(1).map(|it| hasher.hash(it));
+            let key = args.iter().nth(1).map(|key| hasher.hash(key));
             let place =
-                self.keys.iter().position(|it| Some(*it) == key).unwrap_or(DISTINCT_KEYS_MAX);
+                self.keys.iter().position(|known| Some(*known) == key).unwrap_or(DISTINCT_KEYS_MAX);
             let form = [place as u8, options.database.number(), options.resp3.into()];
             let parts =
                 [script, user, hasher.hash(args.get(0)), args.len() as u64, hasher.hash(&form)];
@@ -79,8 +80,8 @@ impl Guesses {
         if call.options.is_unit {
             return b"*0\r\n"[..].into();
         }
-        let known = site.and_then(|it| self.replies.get(&it)).cloned();
-        let known = known.or(similar.filter(|it| !is_error(it)));
+        let known = site.and_then(|site| self.replies.get(&site)).cloned();
+        let known = known.or(similar.filter(|reply| !is_error(reply)));
         let guess = WrongGuesses::get(self.count).map(Into::into).or(known);
         guess.unwrap_or_else(|| reply_for_absent_key(context, call).into())
     }
@@ -111,10 +112,15 @@ fn reply_for_absent_key(context: &Context, Call { body, options }: &Call) -> Vec
     let mut bytes = Vec::new();
     let reply = &mut Reply::new(&mut bytes, options.resp3).for_script();
     with_args(body, |args| match piccolo_command::resolve(args) {
-        Ok(it) if !it.needs_memory() => {
-            Copies::with_settings(context.hasher, &context.command_settings).run(it, args, reply);
+        Ok(command) if !command.needs_memory() => {
+            Copies::with_settings(context.hasher, &context.command_settings)
+                .run(command, args, reply);
         }
-        Ok(it) if it.name == "set" || matches!(it.place, Place::Split(_, Merge::Ok)) => reply.ok(),
+        Ok(command)
+            if command.name == "set" || matches!(command.place, Place::Split(_, Merge::Ok)) =>
+        {
+            reply.ok()
+        }
         _ => reply.integer(1),
     });
     bytes

@@ -13,9 +13,9 @@ impl Attempt {
 
     /// The slots that hold writes of the attempt now.
     pub(crate) fn written_slots(&self) -> impl Iterator<Item = Slot> {
-        self.participants.iter().filter_map(|(slot, it)| {
+        self.participants.iter().filter_map(|(slot, participant)| {
             let has_written_calls = self.pass.slots.get(slot).is_some_and(SlotCalls::has_writes);
-            (it.has_writes || has_written_calls).then_some(*slot)
+            (participant.has_writes || has_written_calls).then_some(*slot)
         })
     }
 }

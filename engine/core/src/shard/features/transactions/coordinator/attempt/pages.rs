@@ -21,7 +21,8 @@ impl Attempt {
         self.begin_round().await?;
         count_round();
         self.has_hidden_key = true;
-        let step_count = self.participants.get(&slot).map_or(0, |it| it.step_count);
+        let step_count =
+            self.participants.get(&slot).map_or(0, |participant| participant.step_count);
         let page = CommitStep::WritePage(ValuePage { step_count, ..page });
         let (mut step, started_at) = (request(self.id, page, slot), task::now().moment);
         let error = loop {

@@ -1,5 +1,6 @@
 //! The parallel commit of an attempt. The client gets its reply once all slots have committed their
-//! intents, and the locks are released once those are durable.
+//! intents, and the locks are released once those are durable. The numbered rules are those of
+//! "Parallel commit" in `docs/internals/two-phase-commit.md`.
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
@@ -50,13 +51,17 @@ impl Attempt {
         }
         self.staging = Staging::Tried;
         let mut answers = self.stage(decision_slot).await;
-        // `Stage` is never repeated, so a slot that has refused it will never have an intent.
+        // Rule 4: `Stage` is never repeated, so a slot that has refused it will never have an
+        // intent.
         if let Some(at) = answers.iter().position(|(_, answer)| is_refusal(answer)) {
             return Err(AttemptError::of(answers.swap_remove(at).1));
         }
+        // The decision slot has declined to stage its writes, so a serial commit follows.
         if answers.iter().any(|(_, answer)| matches!(answer, Ok((StepAnswer::Skipped, _)))) {
             return Ok(());
         }
+        // Rule 1: the reply waits for every intent. Rule 6: from here on, all intents may be
+        // stored, so only the decision slot can abort.
         let unsynced = match self.await_intents(answers).await {
             Ok(unsynced) => unsynced,
             Err(error) => return self.cancel(decision_slot, error).await,
@@ -74,32 +79,40 @@ impl Attempt {
         let context = &env.context;
         // A lone shard's WAL keeps the changes of all slots in order.
         let needs_fsyncs =
-            slots.feed.disk.as_ref().is_some_and(|it| it.wal.policy != SyncPolicy::Never)
+            slots.feed.disk.as_ref().is_some_and(|disk| disk.wal.policy != SyncPolicy::Never)
                 && (context.shards > 1 || !context.members.peers.is_empty());
         let is_durable = |slot| is_only_being_read(slots, context, slot);
         let saves_time = if writes_several {
             needs_fsyncs || !context.members.peers.is_empty()
         } else {
             needs_fsyncs
-                && self.participants.iter().any(|(slot, it)| !it.has_writes && !is_durable(*slot))
+                && self
+                    .participants
+                    .iter()
+                    .any(|(slot, participant)| !participant.has_writes && !is_durable(*slot))
         };
-        saves_time && is_supported(context)
-&& self.participants.len() <= SLOTS_MAX
-&& context.own_shared_counters().transactions.unfinished.get() < UNFINISHED_MAX
-// A subscriber must not hear of a transaction that a power cut can still abort.
-&& self.messages.is_none()
-            // Events and invalidations must not fall behind the client's next command.
-            && !self.awaits_apply
-            && !context.settings.event_classes.publishes()
-// Writes then wait for fsyncs anyway, and a serial commit is easier to refuse.
-&& !slots.knows_of_disk_trouble(context)
+        let unfinished_count = context.own_shared_counters().transactions.unfinished.get();
+        let is_within_limits =
+            self.participants.len() <= SLOTS_MAX && unfinished_count < UNFINISHED_MAX;
+        // A subscriber must not hear of a transaction that a power cut can still abort. Nor may
+        // events and invalidations fall behind the client's next command.
+        let notifies_clients = self.messages.is_some()
+            || self.awaits_apply
+            || context.settings.event_classes.publishes();
+        // With a disk in trouble, writes wait for fsyncs anyway, and a serial commit is easier to
+        // refuse.
+        saves_time
+            && is_supported(context)
+            && is_within_limits
+            && !notifies_clients
+            && !slots.knows_of_disk_trouble(context)
     }
 
     async fn stage(&self, decision_slot: Slot) -> Vec<(Slot, StepResult)> {
         let slots = || self.participants.keys().copied();
         let steps = self.participants.iter().map(|(&slot, participant)| {
             let other_slots = if slot == decision_slot {
-                slots().filter(|it| *it != slot).collect()
+                slots().filter(|other| *other != slot).collect()
             } else {
                 Vec::new()
             };
@@ -131,14 +144,14 @@ impl Attempt {
             if slow.is_empty() {
                 return Ok(unsynced);
             }
-            let steps = slow.iter().map(|it| Step::AwaitVote(self.id).to(*it, Database::FIRST));
+            let steps = slow.iter().map(|slot| Step::AwaitVote(self.id).to(*slot, Database::FIRST));
             answers = slow.iter().copied().zip(call_steps(steps.collect()).await).collect();
         }
         Err(AttemptError::Unreachable)
     }
 
-    /// Aborts an attempt of which every intent may be stored. A recovery may have committed it, and
-    /// even deleted the decision, so it is safe to retry only if this step has ended it.
+    /// Aborts an attempt of which every intent may be stored. Rule 7: a recovery may have committed
+    /// it, and even deleted the decision, so it is safe to retry only if this step has ended it.
     async fn cancel(
         &mut self,
         decision_slot: Slot,
@@ -172,11 +185,13 @@ impl Attempt {
             )
         });
         gauges.unfinished.add(1);
+        // Rule 2: no slot applies its writes until every intent is durable.
         let checks = unsynced.iter().map(|slot| request(self.id, CommitStep::Check, *slot));
         if complete_steps(checks.collect()).await.is_ok() {
-            // Without disks, `Apply` follows soon enough.
+            // Rule 8: only this coordinator, which has replied, sends `Install`. Without disks,
+            // `Apply` follows soon enough.
             let written =
-                other_slots.iter().filter(|it| has_disk && self.participants[it].has_writes);
+                other_slots.iter().filter(|slot| has_disk && self.participants[slot].has_writes);
             let installs =
                 written.map(|slot| request(self.id, CommitStep::Install, *slot)).collect();
             decide_and_apply(self.id, decision_slot, other_slots, installs).await;

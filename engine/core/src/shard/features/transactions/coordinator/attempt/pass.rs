@@ -118,7 +118,7 @@ impl Pass {
 
     /// Outside of passes, all commands are steps.
     pub(crate) fn mode(&self) -> Mode {
-        self.members.get(self.current).map_or(Mode::Steps, |it| it.mode)
+        self.members.get(self.current).map_or(Mode::Steps, |run| run.mode)
     }
 
     pub(crate) fn certainty(&self) -> Certainty {
@@ -127,6 +127,11 @@ impl Pass {
             Mode::Guesses => Certainty::Guessed,
             Mode::Waits | Mode::Steps => Certainty::Final,
         }
+    }
+
+    /// A member that waits for its replies runs only after true replies.
+    pub(crate) fn can_run(&self, member: usize) -> bool {
+        self.is_exact || self.members[member].mode == Mode::Guesses
     }
 
     /// Ends the running member's guessing.
@@ -140,8 +145,10 @@ impl Pass {
             let (mut prepaid_bytes, mut reply_bytes) = (0, 0);
             for made in &mut member.calls {
                 let executed =
-                    self.slots.get(&made.slot).and_then(|it| it.executed.get(made.position));
-                let reply = executed.filter(|it| it.call == made.call).map(|it| it.reply.clone());
+                    self.slots.get(&made.slot).and_then(|calls| calls.executed.get(made.position));
+                let reply = executed
+                    .filter(|executed| executed.call == made.call)
+                    .map(|executed| executed.reply.clone());
                 member.is_consistent &= reply.is_some() && reply == made.reply;
                 made.reply = reply;
                 if let Some(bytes) = made.prepaid_reply_bytes.take() {
@@ -196,9 +203,9 @@ impl Pass {
     /// By how much the replies of the next round may exceed their expected bytes.
     pub(super) fn spare_reply_bytes(&self) -> usize {
         let members = self.members[..=self.current].iter();
-        let guessing = members.filter(|it| !it.calls.is_empty() && !it.is_simple);
+        let guessing = members.filter(|run| !run.calls.is_empty() && !run.is_simple);
         let spare =
-            |it: &MemberRun| it.script.map_or(usize::MAX, |_| it.budget.spare_reply_bytes());
+            |run: &MemberRun| run.script.map_or(usize::MAX, |_| run.budget.spare_reply_bytes());
         guessing.map(spare).fold(0, usize::saturating_add)
     }
 
@@ -212,7 +219,7 @@ impl Pass {
                 (self.slots.entry(made.slot).or_default(), made.reply_bytes());
             made.add_to(slot, member, is_certain, reply_bytes, &mut run.budget);
             self.is_exact &=
-                slot.reply(made.position).is_some_and(|it| Some(it) == made.reply.as_ref());
+                slot.reply(made.position).is_some_and(|reply| Some(reply) == made.reply.as_ref());
             self.bytes += made.bytes();
             if self.is_exact {
                 run.on_needed_call(number, member, slot);
@@ -238,14 +245,16 @@ impl Pass {
         let mut made = running.recall(slot, call, is_in_own_shard);
         run.budget.has_replaced_calls |= !running.replies.is_empty();
         let reply = made.reply.as_ref().or_else(|| similar_reply(&run.calls, &made.call));
-        let reply_bytes = reply.map_or(0, |it| it.len());
+        let reply_bytes = reply.map_or(0, |reply| reply.len());
         if self.is_exact {
             running.exact_time = run.repetition.duration;
         } else if running.script.is_some() {
             running.guessed_call_time += budget::call_time(made.call.body.len() + reply_bytes);
             let time = run.repetition.duration + running.guessed_call_time;
             if run.budget.guessing_time_max().is_none_or(|max| time > running.exact_time + max)
-                || made.round_bytes(calls, reply_bytes).is_some_and(|it| !run.budget.can_send(it))
+                || made
+                    .round_bytes(calls, reply_bytes)
+                    .is_some_and(|bytes| !run.budget.can_send(bytes))
             {
                 self.is_cut_short = true;
                 return false;
@@ -275,7 +284,7 @@ impl Pass {
         let reply = if let Some(reply) = exact.or(made.reply.as_ref()) {
             reply.clone()
         } else {
-            made.site = self.running.script.as_ref().and_then(|it| it.site_of(&made.call));
+            made.site = self.running.script.as_ref().and_then(|script| script.site_of(&made.call));
             match reply_in_loop(earlier, &made.call) {
                 Some(reply) => guess(None, &made.call, Some(reply.clone())),
                 None => guess(made.site, &made.call, similar_reply(earlier, &made.call).cloned()),
@@ -321,7 +330,7 @@ impl Pass {
     /// Forgets all executed calls, which must be confirmed.
     pub(super) fn clear(&mut self) {
         debug_assert!(
-            self.slots.values().all(|it| it.stale_count() == 0),
+            self.slots.values().all(|calls| calls.stale_count() == 0),
             "no guess stays in a slot"
         );
         self.slots.clear();
@@ -331,8 +340,8 @@ impl Pass {
     /// The slots in which a member's watched key has changed.
     pub(crate) fn slots_with_changed_watch(&self) -> impl Iterator<Item = Slot> {
         self.slots.iter().filter_map(|(slot, calls)| {
-            let mut units = calls.executed.iter().filter(|it| it.call.options.is_unit);
-            units.any(|it| value::array_items(&it.reply).is_none()).then_some(*slot)
+            let mut units = calls.executed.iter().filter(|executed| executed.call.options.is_unit);
+            units.any(|unit| value::array_items(&unit.reply).is_none()).then_some(*slot)
         })
     }
 }
@@ -366,7 +375,7 @@ impl MadeCall {
     }
 
     fn reply_bytes(&self) -> usize {
-        self.reply.as_ref().map_or(0, |it| it.len())
+        self.reply.as_ref().map_or(0, |reply| reply.len())
     }
 
     /// The bytes that it would add to the next round. `None` if it need not be sent.
@@ -398,7 +407,8 @@ impl MadeCall {
 impl Running {
     /// A call, with the reply that the member's equal call has got in the last round.
     fn recall(&mut self, slot: Slot, call: Call, is_in_own_shard: bool) -> MadeCall {
-        if let Some(same) = self.calls.pop_front_if(|it| it.slot == slot && *it.call == call) {
+        if let Some(same) = self.calls.pop_front_if(|made| made.slot == slot && *made.call == call)
+        {
             return same;
         }
         for MadeCall { call, reply, .. } in self.calls.drain(..) {
@@ -427,5 +437,5 @@ fn reply_in_loop<'a>(earlier: &'a [MadeCall], call: &Call) -> Option<&'a SharedR
 /// The reply to the same command in the previous turn of a loop.
 fn similar_reply<'a>(earlier: &'a [MadeCall], call: &Call) -> Option<&'a SharedReply> {
     let (form, mut recent) = (call.form(), earlier.iter().rev().take(LOOP_CALLS_MAX));
-    recent.find(|it| it.call.body.starts_with(form))?.reply.as_ref()
+    recent.find(|made| made.call.body.starts_with(form))?.reply.as_ref()
 }

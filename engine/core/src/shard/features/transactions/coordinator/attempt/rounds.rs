@@ -1,4 +1,5 @@
 //! Answers the calls of a [pass](super::pass), and sends them to their slots in `Replace` steps.
+//! The numbered rules are those of `docs/internals/passes.md`.
 
 use std::time::Duration;
 
@@ -32,10 +33,12 @@ const COMMIT_TIME_MIN: Duration = Duration::from_secs(1);
 impl Attempt {
     /// Whether requests can be calls of the pass.
     pub(super) fn can_call(&self, requests: &[SlotRequest<'_>]) -> bool {
-        requests.iter().all(|it| {
-            matches!(it.kind, RequestKind::Command | RequestKind::Unit)
-                && it.body.len() <= CALL_BYTES_MAX
-        }) && self.pass.has_room(requests.len(), requests.iter().map(|it| it.body.len()).sum())
+        requests.iter().all(|request| {
+            matches!(request.kind, RequestKind::Command | RequestKind::Unit)
+                && request.body.len() <= CALL_BYTES_MAX
+        }) && self
+            .pass
+            .has_room(requests.len(), requests.iter().map(|request| request.body.len()).sum())
     }
 
     /// Adds requests to the pass, and returns their replies, which may be guesses.
@@ -47,8 +50,8 @@ impl Attempt {
         self.steps_in_turn += requests.len();
         self.pause_if_due(false).await?;
 
-        // A slot of this shard may answer at once. The other calls need a round, which is put off
-        // while the member can guess.
+        // Rule 1: a slot of this shard may answer at once. The other calls need a round, which is
+        // put off while the member can guess.
         let (first, mut unanswered) = (self.pass.call_count(), Vec::new());
         let has_final_calls = self.pass.member().history.has_final_calls();
         let ReplyFormat { resp3, is_for_script } = format;
@@ -71,9 +74,10 @@ impl Attempt {
             let slot_count = self.participants.len().max(self.pass.slots.len());
             self.renewal = Renewal::start(self.id, slot_count, format);
         }
-        // Only an exact call can tell whether a conflict matters.
+        // Rule 5: only an exact call can tell whether a conflict matters.
         let has_conflict = |slot| self.pass.slots[slot].obstacle == Some(Obstacle::Conflict);
-        if unanswered.iter().any(has_conflict) || !unanswered.is_empty() && self.pass.must_wait() {
+        if !unanswered.is_empty() && (unanswered.iter().any(has_conflict) || self.pass.must_wait())
+        {
             unanswered.sort_unstable();
             unanswered.dedup();
             while !unanswered.is_empty() {
@@ -89,7 +93,7 @@ impl Attempt {
         let guess = |site, call: &Call, similar| {
             with_clients(|clients, _, env| clients.guesses.guess(&env.context, site, call, similar))
         };
-        Ok((first..self.pass.call_count()).map(|it| self.pass.reply(it, guess)).collect())
+        Ok((first..self.pass.call_count()).map(|number| self.pass.reply(number, guess)).collect())
     }
 
     /// Executes a slot's unsent calls if that needs no request. Returns whether none is left.
@@ -98,9 +102,9 @@ impl Attempt {
         if calls.unsent.is_empty() || calls.needs_round {
             return calls.unsent.is_empty();
         }
-        let answer = with_shard(|it| {
+        let answer = with_shard(|shard| {
             let step = || self.step_for(slot, usize::MAX);
-            is_here.then(|| it.slots.replace_at_once(it.env, slot, &step()))?
+            is_here.then(|| shard.slots.replace_at_once(shard.env, slot, &step()))?
         });
         let calls = match answer {
             Some(answer) => self.on_replaced(slot, answer, task::now().wall),
@@ -114,9 +118,9 @@ impl Attempt {
     /// does one without new calls if the pass was cut short, since the next one may repeat them.
     pub(crate) async fn send_round(&mut self) -> Result<(), AttemptError> {
         let is_cut_short = self.pass.is_cut_short;
-        self.replace_where(|slot, it| match it.unsent.first() {
+        self.replace_where(|slot, calls| match calls.unsent.first() {
             Some(call) => call.is_certain || has_reachable_leader(slot),
-            None => it.stale_count() > 0 && !it.is_unused() && !is_cut_short,
+            None => calls.stale_count() > 0 && !calls.is_unused() && !is_cut_short,
         })
         .await
     }
@@ -156,9 +160,11 @@ impl Attempt {
     pub(crate) async fn end_passes(&mut self) -> Result<(), AttemptError> {
         self.pass.rewind();
         let is_needless = |slot: &Slot, calls: &mut SlotCalls| {
-            calls.is_unused() && self.participants.get(slot).is_some_and(|it| !it.is_needed)
+            calls.is_unused()
+                && self.participants.get(slot).is_some_and(|participant| !participant.is_needed)
         };
-        let needless: Vec<_> = self.pass.slots.extract_if(.., is_needless).map(|it| it.0).collect();
+        let needless: Vec<_> =
+            self.pass.slots.extract_if(.., is_needless).map(|(slot, _)| slot).collect();
         if !needless.is_empty() {
             Path::ReleasedSlot.count();
             let abort = |slot| {
@@ -171,7 +177,7 @@ impl Attempt {
     }
 
     async fn make_calls_final(&mut self) -> Result<(), AttemptError> {
-        self.replace_where(|_, it| it.stale_count() > 0).await?;
+        self.replace_where(|_, calls| calls.stale_count() > 0).await?;
         for (slot, calls) in &self.pass.slots {
             if let Some(participant) = self.participants.get_mut(slot) {
                 participant.has_writes |= calls.has_writes();
@@ -198,9 +204,9 @@ impl Attempt {
         let (mut conflicts, mut failure) = (Vec::new(), None);
         // A slot that has refused a call may have the only long reply, so it gets a larger share.
         let has_refused = |calls: &SlotCalls| calls.obstacle == Some(Obstacle::Refusal);
-        let refusal_count = slots.iter().filter(|it| has_refused(&self.pass.slots[it])).count();
+        let refusal_count = slots.iter().filter(|slot| has_refused(&self.pass.slots[slot])).count();
         let shares =
-            [slots.len(), refusal_count].map(|it| self.pass.spare_reply_bytes() / it.max(1));
+            [slots.len(), refusal_count].map(|count| self.pass.spare_reply_bytes() / count.max(1));
         for slots in slots.chunks(call::REQUESTS_IN_FLIGHT_MAX) {
             let request = |slot: &Slot| {
                 let calls = &self.pass.slots[slot];
@@ -232,12 +238,12 @@ impl Attempt {
     async fn send_guessed(&mut self, steps: Vec<SlotRequest<'static>>) -> Vec<ReplyResult> {
         let (deadline, sent_at) = (call::deadline(), task::now().moment);
         let limit = sent_at + GUESSED_ROUND_TIME_MAX;
-        call::set_deadline(Some(deadline.map_or(limit, |it| it.min(limit))));
+        call::set_deadline(Some(deadline.map_or(limit, |deadline| deadline.min(limit))));
         let answers = call::slots(steps).await;
         let wait = task::now().moment.since(sent_at);
         self.shared_wait += wait;
         call::set_deadline(deadline.map(|deadline| {
-            let spare = self.commit_deadline.map(|it| it.since(deadline + COMMIT_TIME_MIN));
+            let spare = self.commit_deadline.map(|limit| limit.since(deadline + COMMIT_TIME_MIN));
             deadline + wait.min(spare.unwrap_or_default())
         }));
         answers
@@ -248,9 +254,9 @@ impl Attempt {
         let share = ROUND_REPLY_BYTES_MAX.get() / self.pass.slots.len();
         Replace {
             attempt: self.id.0,
-            number: self.participants.get(&slot).map_or(0, |it| it.step_count),
+            number: self.participants.get(&slot).map_or(0, |participant| participant.step_count),
             undone_count: calls.stale_count() as u32,
-            time: self.time.as_ref().map(|it| it.time),
+            time: self.time.as_ref().map(|clock| clock.time),
             calls: calls.calls_to_send(),
             reply_bytes_max: reply_bytes_max.min(share) as u32,
         }
@@ -266,7 +272,8 @@ impl Attempt {
             self.participants.entry(slot).or_default();
             self.failed_slots.insert(slot);
             self.is_guessing_refused |= answer.is_err();
-            let is_certain = self.pass.slots[&slot].unsent.first().is_some_and(|it| it.is_certain);
+            let is_certain =
+                self.pass.slots[&slot].unsent.first().is_some_and(|call| call.is_certain);
             return Err(answer.err().map_or(AttemptError::Lost, |failure| match failure.cause {
                 Cause::Refused(Reason::Unreachable) => AttemptError::Unreachable,
                 Cause::Refused(Reason::Busy) if is_certain => failure.into(),
@@ -275,7 +282,8 @@ impl Attempt {
         };
         let (obstacle, calls) = (replaced.obstacle, self.on_replaced(slot, replaced, sent_at));
         calls.obstacle = obstacle;
-        let Some((member, is_certain)) = calls.unsent.first().map(|it| (it.member, it.is_certain))
+        let Some((member, is_certain)) =
+            calls.unsent.first().map(|call| (call.member, call.is_certain))
         else {
             return Ok(());
         };
@@ -304,12 +312,12 @@ impl Attempt {
 }
 
 fn is_in_own_shard(slot: Slot) -> bool {
-    with_shard(|it| it.slots.destination(&it.env.context, slot, 0) == Destination::Here)
+    with_shard(|shard| shard.slots.destination(&shard.env.context, slot, 0) == Destination::Here)
 }
 
 fn has_reachable_leader(slot: Slot) -> bool {
-    with_shard(|it| {
-        let leader = leader_of(it.slots, &it.env.context, slot);
-        leader == it.env.context.me || it.env.peers.is_linked(leader)
+    with_shard(|shard| {
+        let leader = leader_of(shard.slots, &shard.env.context, slot);
+        leader == shard.env.context.me || shard.env.peers.is_linked(leader)
     })
 }

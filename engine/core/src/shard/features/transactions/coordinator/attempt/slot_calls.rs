@@ -91,7 +91,7 @@ impl SlotCalls {
 
     /// The reply to a call of the pass, if the slot has executed exactly the calls up to that one.
     pub(super) fn reply(&self, position: usize) -> Option<&SharedReply> {
-        self.executed[..self.repeated_count].get(position).map(|it| &it.reply)
+        self.executed[..self.repeated_count].get(position).map(|executed| &executed.reply)
     }
 
     pub(super) fn confirm(&mut self) {
@@ -114,16 +114,16 @@ impl SlotCalls {
 
     /// The bytes that the replies to the unsent calls may have if they are about as expected.
     pub(super) fn expected_reply_bytes_max(&self) -> usize {
-        self.unsent.iter().map(|it| it.expected_reply_bytes * 3 / 2 + SHORT_REPLY_BYTES).sum()
+        self.unsent.iter().map(|call| call.expected_reply_bytes * 3 / 2 + SHORT_REPLY_BYTES).sum()
     }
 
     pub(super) fn calls_to_send(&self) -> Vec<batch_step::Call<'_>> {
         let calls = self.unsent.iter();
         calls
-            .map(|it| batch_step::Call {
-                body: &it.call.body,
-                options: it.call.options,
-                is_certain: it.is_certain,
+            .map(|unsent| batch_step::Call {
+                body: &unsent.call.body,
+                options: unsent.call.options,
+                is_certain: unsent.is_certain,
             })
             .collect()
     }
@@ -132,7 +132,7 @@ impl SlotCalls {
     pub(super) fn on_replaced(&mut self, Replaced { replies, valid_count, .. }: Replaced) {
         let valid_count = (valid_count as usize).min(replies.len()).min(self.unsent.len());
         let undone = self.executed.drain(self.repeated_count..);
-        self.write_count -= undone.filter(|it| it.has_written).count();
+        self.write_count -= undone.filter(|executed| executed.has_written).count();
         for (UnsentCall { call, .. }, (reply, has_written)) in self.unsent.iter().zip(replies) {
             self.write_count += usize::from(has_written);
             self.executed.push(ExecutedCall {

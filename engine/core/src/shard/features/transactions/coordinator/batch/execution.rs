@@ -25,10 +25,11 @@ impl Attempts<'_, '_> {
     ) -> Result<Executed, AttemptError> {
         let (coordinator, batch) = (self.coordinator, &mut *self.batch);
         batch.used_slots.clear();
-        let simple = batch.members.iter().take_while(|it| it.is_simple(&coordinator.locator));
+        let simple =
+            batch.members.iter().take_while(|member| member.is_simple(&coordinator.locator));
         let executed = if !guesses && let count @ 1.. = simple.count() {
             batch.members.truncate(count);
-            batch.used_slots.extend(batch.members.iter().map(|it| it.slots().collect()));
+            batch.used_slots.extend(batch.members.iter().map(|member| member.slots().collect()));
             run_in_one_round(coordinator, attempt, &batch.members).await?
         } else {
             self.run_in_passes(attempt, guesses).await?
@@ -44,8 +45,10 @@ impl Attempts<'_, '_> {
         guesses: bool,
     ) -> Result<Executed, AttemptError> {
         let (coordinator, members) = (self.coordinator, self.batch.members.clone());
-        let prepared: Vec<_> = members.into_iter().map_while(|it| self.prepare(it)).collect();
-        let members = prepared.iter().map(|(own, it)| (own.as_deref().unwrap_or(coordinator), it));
+        let prepared: Vec<_> =
+            members.into_iter().map_while(|member| self.prepare(member)).collect();
+        let members =
+            prepared.iter().map(|(own, program)| (own.as_deref().unwrap_or(coordinator), program));
         let members: Vec<_> = members.collect();
         if members.is_empty() {
             self.failed_member = Some(0);
@@ -55,9 +58,9 @@ impl Attempts<'_, '_> {
         let (bytes_max, mut executed) = (reply_bytes_max(coordinator), Executed::default());
         for (at, (_, program)) in members.iter().enumerate() {
             // A slot checks a watched key against its committed state.
-            let is_written = |slot| attempt.slots_without_waiters.contains(slot);
+            let is_written = |slot| attempt.slots_of_earlier_writes.contains(slot);
             if executed.reply_bytes > bytes_max
-                || program.watched.iter().any(|it| is_written(&it.slot))
+                || program.watched.iter().any(|watched| is_written(&watched.slot))
             {
                 break;
             }
@@ -70,7 +73,8 @@ impl Attempts<'_, '_> {
             }
             executed.append(next);
             let used = std::mem::take(&mut attempt.used_slots);
-            attempt.slots_without_waiters.extend(used.iter().filter(|it| *it.1).map(|it| it.0));
+            let written = used.iter().filter(|(_, has_written)| **has_written);
+            attempt.slots_of_earlier_writes.extend(written.map(|(slot, _)| slot));
             self.batch.used_slots.push(used.into_keys().collect());
         }
         attempt.end_passes().await?;
@@ -104,16 +108,18 @@ async fn run_in_one_round(
     members: &[&Member],
 ) -> Result<Executed, AttemptError> {
     Path::BatchWithoutPasses.count();
-    attempt.slots_without_waiters = slots_used_after_write(members);
-    let commands: Vec<_> = members.iter().flat_map(|it| &it.commands).collect();
-    let watched: Vec<_> = members.iter().flat_map(|it| &it.watched).cloned().collect();
+    attempt.slots_of_earlier_writes = slots_used_after_write(members);
+    let commands: Vec<_> = members.iter().flat_map(|member| &member.commands).collect();
+    let watched: Vec<_> = members.iter().flat_map(|member| &member.watched).cloned().collect();
     let per_slot = PerSlot::new(&watched, &commands);
     let answers =
         attempt.run(per_slot.requests(), RunOptions::for_client(coordinator.resp3)).await?;
     let fits = answers.iter().map(Vec::len).sum::<usize>() <= reply_bytes_max(coordinator);
     let Some(replies) = per_slot.replies(&answers).ok().filter(|_| fits) else {
-        let changed =
-            per_slot.slots().zip(&answers).filter(|it| value::array_items(it.1).is_none());
+        let changed = per_slot
+            .slots()
+            .zip(&answers)
+            .filter(|(_, answer)| value::array_items(answer).is_none());
         attempt.failed_slots.extend(changed.map(|(slot, _)| slot));
         return Err(AttemptError::MustRunAlone);
     };

@@ -63,7 +63,7 @@ impl DeferredCalls {
         let requests = std::mem::take(self).commands.into_iter().map(request).collect();
         for reply in attempt.run(requests, RunOptions::for_script(false, true)).await? {
             let replies = value::array_items(&reply).into_iter().flatten();
-            if let Some(error) = replies.chain([&reply[..]]).find(|it| is_error(it)) {
+            if let Some(error) = replies.chain([&reply[..]]).find(|reply| is_error(reply)) {
                 return Err(Failure::of_command(error.to_vec()).into());
             }
         }

@@ -42,17 +42,17 @@ impl Call<'_> {
         }
         // Redis adds scores in this order, which affects the rounding.
         sources[usize::from(set.operator == Operator::Difference)..]
-            .sort_by_key(|it| it.1.part.len);
+            .sort_by_key(|(_, source)| source.part.len);
 
         // If a large destination is also a source, and mostly stays, editing it in its slot spares
         // copying it twice.
         let destination = command.is_write().then(|| args.get(1));
-        let total_len = opened.iter().map(|it| it.part.len).sum();
-        let edited = sources.iter().position(|&(number, it)| {
-            destination == Some(&it.key[..])
-                && !it.is_complete()
-                && it.holds(set.kind)
-                && set.keeps_most_of(number, it.part.len, total_len)
+        let total_len = opened.iter().map(|source| source.part.len).sum();
+        let edited = sources.iter().position(|&(number, source)| {
+            destination == Some(&source.key[..])
+                && !source.is_complete()
+                && source.holds(set.kind)
+                && set.keeps_most_of(number, source.part.len, total_len)
         });
         let is_stored = destination.is_some();
         let mut combination = Combination { values: self.values(), set, is_stored };
@@ -96,9 +96,15 @@ impl Combination<'_> {
             let (mut pages, source) = (Pages::of(source.1), number_and_kind(source));
             while let Some(page) = values.next_page(&mut pages).await? {
                 values.edit(&mut union, |editor| {
-                    for it in page.elements() {
-                        let earlier = (set.kind != Kind::Set).then(|| editor.read().score(it.name));
-                        add(editor, it.name, set.score(earlier.flatten(), source, it), is_stored);
+                    for element in page.elements() {
+                        let earlier =
+                            (set.kind != Kind::Set).then(|| editor.read().score(element.name));
+                        add(
+                            editor,
+                            element.name,
+                            set.score(earlier.flatten(), source, element),
+                            is_stored,
+                        );
                     }
                 })?;
             }
@@ -114,21 +120,23 @@ impl Combination<'_> {
     ) -> Result<OwnedCollection, AttemptError> {
         let Self { set, is_stored, .. } = *self;
         let is_difference = set.operator == Operator::Difference;
-        let is_read = |it: &Source<'_>| is_difference && it.1.part.len < first.1.part.len;
+        let is_read = |source: &Source<'_>| is_difference && source.1.part.len < first.1.part.len;
         let (read, probed) = others.split_at(others.partition_point(is_read));
         let (excluded, mut result) = (self.union(read).await?, OwnedCollection::new(set.kind));
         let (mut pages, first) = (Pages::growing(first.1), number_and_kind(first));
         while set.count_max.is_none_or(|count| result.read().len() < count)
             && let Some(page) = self.values.next_page(&mut pages).await?
         {
-            let mut members: Vec<_> =
-                page.elements().map(|it| (it.name, set.score(None, first, it))).collect();
+            let mut members: Vec<_> = page
+                .elements()
+                .map(|element| (element.name, set.score(None, first, element)))
+                .collect();
             members.retain(|(name, _)| excluded.read().get(name).is_none());
             for &other in probed {
                 if members.is_empty() {
                     break;
                 }
-                let names = pack_names(members.iter().map(|it| it.0));
+                let names = pack_names(members.iter().map(|(name, _)| *name));
                 let found = self.values.probe(other.1, names).await?;
                 let (found, other) = (by_name(&found), number_and_kind(other));
                 members.retain_mut(|(name, score)| {
@@ -163,20 +171,26 @@ impl Combination<'_> {
             while let Some(Operation::Set(element)) = Operation::read(set.kind, &mut rest) {
                 elements.push(element);
             }
-            let names = pack_names(elements.iter().map(|it| it.name));
+            let names = pack_names(elements.iter().map(|element| element.name));
             let found = self.values.probe(target.1, names).await?;
             // The edits of a partial copy are those of the destination.
             let mut copy = self.values.load(Pages::of(&found)).await?;
             len = len.saturating_sub(copy.read().len());
             let (found, mut operations) = (by_name(&found), Vec::new());
             let mut editor = Editor::new(&mut copy, self.values.hasher(), Some(&mut operations));
-            for it in elements {
+            for element in elements {
                 if set.operator == Operator::Difference {
-                    editor.remove(it.name);
+                    editor.remove(element.name);
                 } else {
-                    let join =
-                        |old: &Element<'_>| set.score(Some(it.score()), (target.0, set.kind), *old);
-                    add(&mut editor, it.name, found.get(it.name).map_or(it.score(), join), true);
+                    let join = |old: &Element<'_>| {
+                        set.score(Some(element.score()), (target.0, set.kind), *old)
+                    };
+                    add(
+                        &mut editor,
+                        element.name,
+                        found.get(element.name).map_or(element.score(), join),
+                        true,
+                    );
                 }
             }
             len += copy.read().len();
@@ -192,7 +206,7 @@ fn number_and_kind(source: Source<'_>) -> (usize, Kind) {
 }
 
 fn by_name(value: &Value) -> BTreeMap<&[u8], Element<'_>> {
-    value.elements().map(|it| (it.name, it)).collect()
+    value.elements().map(|element| (element.name, element)).collect()
 }
 
 fn add(result: &mut Editor<'_>, name: &[u8], score: f64, is_stored: bool) {

@@ -93,8 +93,8 @@ impl Call<'_> {
         let options = sorting.selecting_options(len);
         let mut words = vec![&b"SORT_RO"[..], &source.key];
         words.extend(options.iter().map(Vec::as_slice));
-        if with_args(&encode_command(&words), |it| {
-            sorts_across_slots(locator, self.command, it, self.database)
+        if with_args(&encode_command(&words), |args| {
+            sorts_across_slots(locator, self.command, args, self.database)
         }) != Some(false)
         {
             return Ok(None);
@@ -120,10 +120,11 @@ async fn look_up(values: &mut Values<'_>, sorting: &mut Sorting<'_>) -> Result<(
         let found = values.read_strings(reads).await?;
         for (lookup, value) in lookups.iter().zip(found) {
             let bytes = match (lookup.1, value.collection_type()) {
-                (None, _) => value.string().map(|it| it.value),
-                (Some(field), Some(CollectionType::Hash)) => {
-                    value.elements().find(|it| it.name == field).map(|it| it.value)
-                }
+                (None, _) => value.string().map(|string| string.value),
+                (Some(field), Some(CollectionType::Hash)) => value
+                    .elements()
+                    .find(|element| element.name == field)
+                    .map(|element| element.value),
                 _ => None,
             };
             if let Some(bytes) = bytes {

@@ -28,13 +28,15 @@ impl Call<'_> {
         if let Some(error) = self.find_error(&sources) {
             return Ok(error);
         }
-        let mut lengths: Vec<_> = sources.iter().map(|it| it.part.len).collect();
+        let mut lengths: Vec<_> = sources.iter().map(|source| source.part.len).collect();
         let len = lengths.iter().copied().max().unwrap_or(0);
-        let is_patchable = |it: &Value| {
-            it.key == key && !it.is_complete() && it.string().is_some_and(|it| it.meta.is_empty())
+        let is_patchable = |source: &Value| {
+            source.key == key
+                && !source.is_complete()
+                && source.string().is_some_and(|string| string.meta.is_empty())
         };
         let patched =
-            sources.iter().position(is_patchable).filter(|it| operation.keeps_rest_of(*it));
+            sources.iter().position(is_patchable).filter(|at| operation.keeps_rest_of(*at));
         let mut values = self.values();
         let end = operation.significant_bytes(lengths.iter().copied());
         if let Some(index) = patched
@@ -91,17 +93,18 @@ async fn combine_prefixes(
 ) -> Result<Vec<u8>, AttemptError> {
     let (mut result, mut start) = (Vec::with_capacity(end), 0);
     while start < end {
-        let is_read = |it: &Value| !it.is_complete() && it.part.len > start;
-        let read: Vec<_> = sources.iter().filter(|it| is_read(it)).collect();
+        let is_read = |source: &Value| !source.is_complete() && source.part.len > start;
+        let read: Vec<_> = sources.iter().filter(|source| is_read(source)).collect();
         let bytes = (MESSAGE_BYTES.get() / read.len().max(1))
             .max(SMALL_STRING_BYTES.get())
             .min(end - start);
-        let page = |it: &Value| ValueRead::new(&it.key, Selection::Page(start as u64), bytes);
+        let page =
+            |source: &Value| ValueRead::new(&source.key, Selection::Page(start as u64), bytes);
         let reads = read.into_iter().map(page).collect();
         let pages = values.read(reads).await?;
         let mut pages = pages.iter().map(Value::bytes);
-        result.extend(operation.combine(sources.iter().map(|it| {
-            let rest = if is_read(it) { pages.next() } else { it.bytes().get(start..) };
+        result.extend(operation.combine(sources.iter().map(|source| {
+            let rest = if is_read(source) { pages.next() } else { source.bytes().get(start..) };
             rest.map_or(&[][..], |rest| &rest[..bytes.min(rest.len())])
         })));
         start += bytes;

@@ -64,7 +64,9 @@ impl SlotCaller for Steps<'_> {
         requests: Vec<SlotRequest<'static>>,
     ) -> Result<Vec<Vec<u8>>, StepError> {
         let replies = self.attempt.run(requests, self.options).await;
-        let check = |it: Vec<u8>| if is_error(&it) { Err(StepError::Reply(it)) } else { Ok(it) };
+        let check = |reply: Vec<u8>| {
+            if is_error(&reply) { Err(StepError::Reply(reply)) } else { Ok(reply) }
+        };
         replies.map_err(StepError::Attempt)?.into_iter().map(check).collect()
     }
 

@@ -78,6 +78,7 @@ impl Values<'_> {
             pages.extend((!page.is_empty() || pages.is_empty()).then_some(page));
             Some(())
         };
+        // First, the members to add or change. The search ends once they cost too much.
         let mut new_pages = Pages::of(source);
         while let Some(new) = self.next_page(&mut new_pages).await? {
             let found = self.at_destination().probe(old, names_in(&new)).await?;
@@ -93,13 +94,16 @@ impl Values<'_> {
                 return Ok(None);
             }
         }
+        // Then those to remove, until each old member is known to be kept or removed.
         let (mut old_pages, mut removed_count) = (Pages::of(old), 0);
         while kept_count + removed_count < old.part.len
             && let Some(old) = self.at_destination().next_page(&mut old_pages).await?
         {
             let found = self.probe(source, names_in(&old)).await?;
             let (found, mut page) = (by_name(&found), Vec::new());
-            for Element { name, .. } in old.elements().filter(|it| !found.contains_key(it.name)) {
+            for Element { name, .. } in
+                old.elements().filter(|element| !found.contains_key(element.name))
+            {
                 Operation::Remove(name).write(&mut page);
                 removed_count += 1;
             }
@@ -127,9 +131,9 @@ fn operations_bytes_max() -> usize {
 }
 
 fn names_in(page: &Value) -> Vec<u8> {
-    pack_names(page.elements().map(|it| it.name))
+    pack_names(page.elements().map(|element| element.name))
 }
 
 fn by_name(page: &Value) -> BTreeMap<&[u8], &[u8]> {
-    page.elements().map(|it| (it.name, it.value)).collect()
+    page.elements().map(|element| (element.name, element.value)).collect()
 }

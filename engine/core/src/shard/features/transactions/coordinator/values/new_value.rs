@@ -18,7 +18,7 @@ pub(super) struct NewValue<'k> {
 }
 
 pub(super) fn can_use_hidden_keys() -> bool {
-    with_shard(|it| it.env.context.all_members_have_0_6())
+    with_shard(|shard| shard.env.context.all_members_have_0_6())
 }
 
 impl<'k> NewValue<'k> {

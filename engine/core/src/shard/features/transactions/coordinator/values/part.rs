@@ -20,7 +20,7 @@ impl Value {
         let mut value = Self { key: key.to_vec(), part: ValuePart::default() };
         (value.part.bytes, value.part.record) = (dump.len(), dump);
         value.part.len =
-            value.string().map_or_else(|| value.elements().count(), |it| it.value.len());
+            value.string().map_or_else(|| value.elements().count(), |string| string.value.len());
         value
     }
 
@@ -53,7 +53,7 @@ impl Value {
     }
 
     pub(crate) fn collection_type(&self) -> Option<CollectionType> {
-        self.collection().map(|it| it.kind)
+        self.collection().map(|collection| collection.kind)
     }
 
     pub(crate) fn holds(&self, kind: Kind) -> bool {
@@ -62,8 +62,9 @@ impl Value {
 
     /// The elements that were read of a collection.
     pub(crate) fn elements(&self) -> impl Iterator<Item = Element<'_>> {
-        let (kind, operations) =
-            self.collection().map_or((Kind::Set, &[][..]), |it| (it.kind.layout(), it.operations));
+        let (kind, operations) = self.collection().map_or((Kind::Set, &[][..]), |collection| {
+            (collection.kind.layout(), collection.operations)
+        });
         let mut rest = PackedElements(operations);
         std::iter::from_fn(move || match Operation::read(kind, &mut rest)? {
             Operation::Set(element) | Operation::SetExpiring(element, _) => Some(element),

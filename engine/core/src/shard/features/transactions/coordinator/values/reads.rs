@@ -87,7 +87,7 @@ impl Values<'_> {
         &mut self,
         reads: Vec<ValueRead>,
     ) -> Result<Vec<Value>, AttemptError> {
-        let lookups = reads.iter().map(|it| it.clone().with_lookup(true)).collect();
+        let lookups = reads.iter().map(|read| read.clone().with_lookup(true)).collect();
         let mut values = self.read_and_hold(lookups).await?;
         let (mut indices, mut repeated) = (Vec::new(), Vec::new());
         for (index, (mut read, value)) in reads.into_iter().zip(&values).enumerate() {
@@ -179,7 +179,7 @@ impl Values<'_> {
         if !can_page() {
             return self.read_whole(&reads).await;
         }
-        let unread = |it: &ValueRead| Value { key: it.key.clone(), part: ValuePart::default() };
+        let unread = |read: &ValueRead| Value { key: read.key.clone(), part: ValuePart::default() };
         let mut values: Vec<_> = reads.iter().map(unread).collect();
         let mut waiting: Vec<_> = reads.into_iter().enumerate().collect();
         waiting.sort_by_cached_key(|(_, read)| self.slot_of(&read.key));
@@ -211,11 +211,14 @@ impl Values<'_> {
 
     async fn read_whole(&mut self, reads: &[ValueRead]) -> Result<Vec<Value>, AttemptError> {
         Path::WholeValuesForOlderMember.count();
-        if reads.iter().any(|it| !matches!(it.selection, Selection::Whole | Selection::Named(_))) {
+        if reads
+            .iter()
+            .any(|read| !matches!(read.selection, Selection::Whole | Selection::Named(_)))
+        {
             // An older member has joined since the first page.
             return Err(AttemptError::Lost);
         }
-        let mut keys: Vec<&[u8]> = reads.iter().map(|it| &it.key[..]).collect();
+        let mut keys: Vec<&[u8]> = reads.iter().map(|read| &read.key[..]).collect();
         keys.sort_unstable();
         keys.dedup();
         let dumps = fetch(self.attempt, &self.coordinator.locator, self.database, &keys).await?;

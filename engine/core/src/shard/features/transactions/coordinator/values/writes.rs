@@ -100,7 +100,7 @@ impl Values<'_> {
     pub(crate) async fn copy(&mut self, source: &Value, key: &[u8]) -> Written {
         Path::CopyInPages.count();
         Path::ModuleTypeTransfer
-            .count_if(source.collection_type().is_some_and(|it| it.kind().is_none()));
+            .count_if(source.collection_type().is_some_and(|kind| kind.kind().is_none()));
         let old = self.open_destination(key).await?;
         if let Some(entry) = source.string() {
             let bytes = StringSource::Key(&source.key);
@@ -153,7 +153,8 @@ impl Values<'_> {
     /// Reports those of the destination's events whose classes are on.
     pub(crate) async fn notify(&mut self, key: &[u8], events: &[Event]) -> Written {
         let classes = self.coordinator.event_classes;
-        let wanted = events.iter().filter(|it| classes.publishes() && classes.contains(it.0));
+        let wanted =
+            events.iter().filter(|(class, _)| classes.publishes() && classes.contains(*class));
         let events: Vec<_> = wanted.map(|(_, name)| (key, name.as_bytes())).collect();
         if events.is_empty() {
             return Ok(());
@@ -182,8 +183,8 @@ impl Values<'_> {
     ) -> Written {
         let all_offsets = (0..len).step_by(MESSAGE_BYTES.get());
         let bytes_max = if can_use_hidden_keys() { PATCHES_BYTES_MAX.get() } else { usize::MAX };
-        let growth = len.checked_sub(old.part.len).filter(|it| *it <= bytes_max);
-        if old.string().is_some_and(|it| it.meta == new.meta) && growth.is_some() {
+        let growth = len.checked_sub(old.part.len).filter(|bytes| *bytes <= bytes_max);
+        if old.string().is_some_and(|string| string.meta == new.meta) && growth.is_some() {
             let (mut offsets, mut buffered_bytes) = (all_offsets.clone(), 0);
             while buffered_bytes <= bytes_max
                 && let Some(offset) = offsets.next()

@@ -68,7 +68,7 @@ impl Copies {
         }
         let (key, selected) = (Key { bytes: key, hash: hasher.hash(key) }, tables.database());
         let databases = tables.iter().map(|(database, _)| database);
-        let databases: Vec<_> = databases.filter(|it| !self.has_cleared(*it)).collect();
+        let databases: Vec<_> = databases.filter(|database| !self.has_cleared(*database)).collect();
         for database in databases {
             let before = EntryCounts::of(self.tables.select(database));
             tables.share_entry(database, key, &mut self.tables);
@@ -108,7 +108,7 @@ pub(super) fn keys_of_slot(
     for (_, table) in tables.iter().filter(|(database, _)| !cleared.contains(database)) {
         table.walk(&hasher, 0, |_, entry| {
             // Long strings and large collections are shared.
-            let value_bytes = Some(entry.value.len()).filter(|it| *it < LONG_VALUE_BYTES_MIN);
+            let value_bytes = Some(entry.value.len()).filter(|len| *len < LONG_VALUE_BYTES_MIN);
             bytes += ENTRY_COST_BYTES + entry.key.len() + value_bytes.unwrap_or(0);
             keys.push(entry.key.to_vec());
             bytes <= bytes_max

@@ -65,8 +65,9 @@ impl Patches {
         let mut ranges: Vec<_> = near.chain([&self.furthest.1, &self.latest]).cloned().collect();
         ranges.sort_unstable_by_key(|range| range.start);
         ranges.dedup();
-        self.spent_bytes += ranges.iter().map(|it| it.len() + RECORD_COST_BYTES).sum::<usize>()
-            + self.furthest.0.saturating_sub(stored_bytes);
+        self.spent_bytes +=
+            ranges.iter().map(|range| range.len() + RECORD_COST_BYTES).sum::<usize>()
+                + self.furthest.0.saturating_sub(stored_bytes);
         (self.spent_bytes < stored_bytes).then_some(ranges)
     }
 }

@@ -68,9 +68,11 @@ impl<'a> Reads<'a> {
             },
             None if is_locked && kind == RequestKind::Command => {
                 let word = |span: Span| &body[span.start as usize..][..span.bytes as usize];
-                with_args(body, |it| (0..it.len()).map(|at| word(it.span(at))).collect::<Vec<_>>())
-                    .filter(|words| is_sort(words))
-                    .map_or(Self::AnyKeys, |words| Self::Sort { body, words })
+                with_args(body, |args| {
+                    (0..args.len()).map(|at| word(args.span(at))).collect::<Vec<_>>()
+                })
+                .filter(|words| is_sort(words))
+                .map_or(Self::AnyKeys, |words| Self::Sort { body, words })
             }
             _ => Self::WholeSlot,
         }
@@ -89,7 +91,7 @@ impl<'a> Reads<'a> {
 
 fn is_sort(words: &[&[u8]]) -> bool {
     let command = words.first().and_then(|name| piccolo_command::find(name));
-    command.is_some_and(|it| it.cross_slot() == Some(CrossSlotPlan::Sort))
+    command.is_some_and(|command| command.cross_slot() == Some(CrossSlotPlan::Sort))
 }
 
 /// The bytes of their only key's string on which commands may depend.
