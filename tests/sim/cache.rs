@@ -2,24 +2,22 @@
 //!
 //! | part | what it does |
 //! |---|---|
-//! | `fault` | the faults and operations |
 //! | `testbed` | runs the cluster, keeps faults in force, and knows which slots they may lose |
 //! | `load` | the clients at every node |
 //! | `history` | decides whether a read is stale, or misses a key that must exist |
 
-pub(crate) mod fault;
 mod history;
 pub(crate) mod load;
 mod testbed;
 
 use clap::ValueEnum;
-pub use fault::Condition;
 use piccolo_core::simulation::LowThresholds;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 pub use testbed::Testbed;
 
+pub use crate::faults::Condition;
 use crate::messaging::Findings;
 use crate::world::World;
 

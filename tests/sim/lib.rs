@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod conditions;
 pub mod drive;
 mod durability;
+pub mod faults;
 pub mod history;
 mod leftovers;
 pub mod linearizable;

@@ -9,9 +9,9 @@ use piccolo_core::node::{Node, Stop};
 use super::Setup;
 use super::administrator::Administrator;
 use super::load::Load;
-use crate::cache::fault::{Condition, Fault};
 use crate::cluster::{StartMode, peer_address};
 use crate::drive::Drive;
+use crate::faults::{Condition, Fault};
 use crate::messaging::Findings;
 use crate::world::World;
 

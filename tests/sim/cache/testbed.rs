@@ -9,11 +9,11 @@ use piccolo_schema::time::Moment;
 use piccolo_store::Policy;
 use piccolo_wal::SyncPolicy;
 
-use super::fault::{Condition, Fault};
 use super::load::{KEYS, Load, Operation, PAIRED_KEYS};
 use crate::capacity::used_bytes;
 use crate::client::Expected;
 use crate::cluster::{Host, StartMode};
+use crate::faults::{Condition, Fault};
 use crate::messaging::Findings;
 use crate::world::{World, start_all};
 
