@@ -10,7 +10,6 @@ mod history;
 pub(crate) mod load;
 mod testbed;
 
-use clap::ValueEnum;
 use piccolo_core::simulation::LowThresholds;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
@@ -24,17 +23,37 @@ use crate::world::World;
 /// The hosts for nodes that join later.
 const SPARE_HOSTS: usize = 2;
 
+/// A cache has no WAL, and no slot moves because of its load. The cuts cover one-way links.
+const EXCLUDED: &[Condition] = &[
+    Condition::OneWayLink,
+    Condition::FullDisk,
+    Condition::FailingDisk,
+    Condition::SlowDisk,
+    Condition::HangingDisk,
+    Condition::ReplacedDisk,
+    Condition::HotSlot,
+];
+
+/// These change the active nodes, so random seeds prefer them.
+const COMMON: &[Condition] = &[
+    Condition::Crash,
+    Condition::Restart,
+    Condition::Pause,
+    Condition::Partition,
+    Condition::Partition,
+    Condition::Join,
+];
+
 /// Runs two to six random faults, each at one node or several.
 pub fn run_seed(seed: u64) -> Findings {
     let _thresholds = seed.is_multiple_of(5).then(LowThresholds::enable);
     let mut testbed = random_cluster(seed, &[2, 3, 3, 3, 4, 4, 5, 5, 6, 7]);
     let mut hosts: Vec<usize> = Vec::new();
-    let mut migrating_host = None;
+    let (all, mut migrating_host) = (Condition::all_except(EXCLUDED), None);
     for _ in 0..2 + testbed.world.time.random_below(5) {
         let world = &mut testbed.world;
         let is_common = world.time.chance(0.5);
-        let condition =
-            world.pick(if is_common { Condition::COMMON } else { Condition::value_variants() });
+        let condition = world.pick(if is_common { COMMON } else { &all });
         // Some faults are at the same nodes as the last, such as a restart behind a partition.
         if let Some(host) = migrating_host {
             hosts = vec![host];
@@ -63,12 +82,12 @@ pub fn run_seed(seed: u64) -> Findings {
 
 /// The ordered pairs of conditions, each at the same node and at different nodes.
 pub fn pair_count() -> usize {
-    2 * Condition::value_variants().len().pow(2)
+    2 * Condition::all_except(EXCLUDED).len().pow(2)
 }
 
 /// Runs one pair. Seeds from [`pair_count`] on repeat the pairs with other clusters and timing.
 pub fn run_pair(seed: u64) -> Findings {
-    let (all, number) = (Condition::value_variants(), seed as usize);
+    let (all, number) = (Condition::all_except(EXCLUDED), seed as usize);
     let [first, second] = [number / all.len(), number].map(|it| all[it % all.len()]);
     let mut testbed = random_cluster(seed, &[3, 3, 4, 5]);
     let mut hosts = testbed.members();

@@ -2,7 +2,7 @@
 //!
 //! | part | what it does |
 //! |---|---|
-//! | `case` | the table of conditions, and the list of their pairs |
+//! | `case` | the list of the pairs of [conditions](crate::faults) |
 //! | `plan` | what a case's seed chooses: the cluster, the nodes and the severity |
 //! | `testbed` | runs the cluster, and keeps the conditions in force |
 //! | `load` | the clients that run throughout, and the checks of their histories |
@@ -26,8 +26,10 @@ mod verdicts;
 
 use std::time::Duration;
 
-pub use case::{Case, Condition, sample};
+pub use case::{Case, sample};
 pub use phases::{run_case, run_healthy};
 pub use report::{Outcome, Violation, rows};
+
+pub use crate::faults::Condition;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,89 +1,28 @@
-//! The table of conditions, and the list of their pairs.
+//! The list of the pairs of conditions.
 
 use std::fmt;
 use std::str::FromStr;
 
-use clap::ValueEnum;
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
 
-/// A fault or an operation at one node.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum)]
-pub enum Condition {
-    /// The node is killed or loses power, and stays down.
-    Crash,
-    /// The node stops gracefully or loses power, and starts again at once.
-    Restart,
-    /// No thread of the node runs.
-    Pause,
-    /// The node runs for 20 ms in every 400 ms.
-    SlowNode,
-    /// The node's clock is off by 90 s or a day.
-    WrongClock,
-    /// The disk has only a part of the WAL's reserve left, or nothing.
-    FullDisk,
-    /// Every fsync fails.
-    FailingDisk,
-    /// Every fsync takes 100 or 700 ms.
-    SlowDisk,
-    /// No fsync returns.
-    HangingDisk,
-    /// The node restarts with an empty disk.
-    ReplacedDisk,
-    /// No packet passes between the node and one peer.
-    DeadLink,
-    /// No packet passes to one peer, or from it.
-    OneWayLink,
-    /// A fifth of the packets are lost: those to and from one peer, or all that the node receives.
-    LossyLink,
-    /// Large packets are lost: those to and from one peer, or all that the node receives.
-    LargePackets,
-    /// The node's memory limit falls below its data.
-    FullMemory,
-    /// The node joins the cluster.
-    Join,
-    /// The node leaves a cluster that has one extra node for that.
-    Leave,
-    /// Rebalancing is paused.
-    PausedRebalancing,
-    /// Two slots that the node leads get enough load for one to move.
-    HotSlot,
-}
+use super::Condition;
 
-impl Condition {
-    pub(super) fn is_bad_disk(self) -> bool {
-        matches!(self, Self::FullDisk | Self::FailingDisk | Self::HangingDisk)
-    }
-
-    pub(super) fn needs_disk(self) -> bool {
-        self.is_bad_disk() || matches!(self, Self::SlowDisk | Self::ReplacedDisk)
-    }
-
-    pub(super) fn is_on_link(self) -> bool {
-        matches!(self, Self::DeadLink | Self::OneWayLink | Self::LossyLink | Self::LargePackets)
-    }
-
-    pub(super) fn ends_process(self) -> bool {
-        matches!(self, Self::Crash | Self::Restart | Self::ReplacedDisk)
-    }
-
-    /// Whether it delays commands that still succeed.
-    pub(super) fn adds_latency(self) -> bool {
-        matches!(self, Self::SlowNode | Self::SlowDisk | Self::LossyLink)
-    }
-
-    /// Whether it stays until it is healed. The others end by themselves.
-    pub(super) fn lasts(self) -> bool {
-        !matches!(self, Self::Restart | Self::ReplacedDisk | Self::Join | Self::Leave)
-    }
-}
-
-impl fmt::Display for Condition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.to_possible_value().ok_or(fmt::Error)?.get_name())
-    }
-}
+/// The oracle knows no partition of several links, and `is_severe` selects the forms of a restart.
+const EXCLUDED: &[Condition] = &[
+    Condition::SilentCrash,
+    Condition::Remove,
+    Condition::GracefulRestart,
+    Condition::RollingRestart,
+    Condition::PauseAll,
+    Condition::ShardStall,
+    Condition::Partition,
+    Condition::InboundCut,
+    Condition::OutboundCut,
+    Condition::TcpCut,
+    Condition::UdpCut,
+];
 
 /// One pair in one cluster, written as in `crash+dead-link/same/3`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,9 +38,9 @@ pub struct Case {
 impl Case {
     /// Every case.
     pub fn all() -> Vec<Self> {
-        let mut all = Vec::new();
-        for first in Condition::value_variants() {
-            for second in Condition::value_variants() {
+        let (conditions, mut all) = (Condition::all_except(EXCLUDED), Vec::new());
+        for first in &conditions {
+            for second in &conditions {
                 for (is_same_node, nodes) in [(true, 3), (false, 3), (true, 5), (false, 5)] {
                     all.push(Self { conditions: [*first, *second], is_same_node, nodes });
                 }

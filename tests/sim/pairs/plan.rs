@@ -88,13 +88,11 @@ impl Plan {
             let (condition, host, peer) = (case.conditions[at], hosts[at], peers[at]);
             let is_severe = rng.random();
             let links = match (condition, is_severe) {
-                (Condition::OneWayLink, false) => vec![(host, peer)],
                 (Condition::OneWayLink, true) => vec![(peer, host)],
                 (Condition::LossyLink | Condition::LargePackets, true) => {
                     (0..host_count).filter(|it| *it != host).map(|it| (it, host)).collect()
                 }
-                _ if condition.is_on_link() => vec![(host, peer), (peer, host)],
-                _ => Vec::new(),
+                _ => condition.links(host, &[peer]),
             };
             Fault { condition, host, is_severe, links }
         });

@@ -31,8 +31,6 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 /// The smallest segment of a real node.
 const SEGMENT_BYTES: u64 = 2 << 20;
 
-const PACKET_LOSS: f64 = 0.2;
-
 /// What the operator wants of a host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Goal {
@@ -192,7 +190,8 @@ impl Testbed {
         for host in 0..world.hosts.len() {
             let (mut fsync_time, mut is_failing, mut ahead_millis) = (Duration::ZERO, false, 0);
             for fault in self.faults.iter().filter(|it| it.host == host) {
-                let (links, form) = (fault.links.iter().copied(), usize::from(fault.is_severe));
+                let form = usize::from(fault.is_severe);
+                fault.condition.affect(&mut world.network, &fault.links, true);
                 match fault.condition {
                     // Two wrong clocks must not agree, or they would be the majority.
                     Condition::WrongClock => {
@@ -201,12 +200,8 @@ impl Testbed {
                     Condition::FailingDisk => is_failing = true,
                     Condition::SlowDisk => fsync_time += Duration::from_millis([100, 700][form]),
                     Condition::HangingDisk => fsync_time += HANGING,
-                    Condition::LossyLink => {
-                        world.messaging.were_links_slow = true;
-                        world.network.link_loss.extend(links.map(|link| (link, PACKET_LOSS)));
-                    }
-                    Condition::LargePackets => world.network.large_packet_cuts.extend(links),
-                    _ => links.for_each(|(from, to)| world.network.drop_packets(from, to)),
+                    Condition::LossyLink => world.messaging.were_links_slow = true,
+                    _ => {}
                 }
             }
             world.set_system_clock(host, ahead_millis);

@@ -1,4 +1,6 @@
-//! The kinds of faults that the simulator injects.
+//! The faults of `sim slots`. Most are sequences of several [conditions](crate::faults).
+
+use crate::faults::Condition;
 
 /// A fault of a node, the network or the whole cluster. `sim slots` prints the variant names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -13,14 +15,8 @@ pub enum Fault {
     Join,
     /// A process is paused.
     Pause,
-    /// A node is partitioned from all others in both directions.
-    CutOff,
-    /// A node can send, but receives nothing.
-    Deaf,
-    /// A node can receive, but all that it sends is lost.
-    Mute,
-    /// Two nodes are partitioned from each other.
-    Apart,
+    /// Links of a node are cut, in one of the [shapes](cut_shapes).
+    Cut(Condition),
     /// TCP to a node, from it, or both is cut, while UDP passes.
     TcpCut,
     /// UDP to a node, from it, or both is cut, while TCP passes.
@@ -65,33 +61,21 @@ impl Fault {
     pub const MAJORITY_FAULTS: [Self; 3] =
         [Self::PowerCutInPartition, Self::PowerCutAndPartition, Self::WipeInPartition];
 
-    /// The faults that apply to any node.
-    pub const COMMON: [Self; 11] = [
-        Self::Crash,
-        Self::Restart,
-        Self::Join,
-        Self::Pause,
-        Self::CutOff,
-        Self::Deaf,
-        Self::Mute,
-        Self::Apart,
-        Self::TcpCut,
-        Self::UdpCut,
-        Self::ShardStall,
-    ];
-
-    /// The (from, to) pairs that this fault cuts between the victim and the other nodes.
-    pub(super) fn cuts(self, victim: usize, others: &[usize]) -> Vec<(usize, usize)> {
-        let (can_receive, can_send, peer_count) = match self {
-            Self::CutOff => (false, false, others.len()),
-            Self::Deaf => (false, true, others.len()),
-            Self::Mute => (true, false, others.len()),
-            Self::Apart => (false, false, 1),
-            _ => return Vec::new(),
-        };
-        let directions = others[..peer_count].iter().flat_map(|other| {
-            [(!can_receive).then_some((*other, victim)), (!can_send).then_some((victim, *other))]
-        });
-        directions.flatten().collect()
+    /// The faults that any cluster survives.
+    pub(super) fn common(may_join: bool) -> Vec<Self> {
+        let mut all = vec![Self::Restart];
+        all.extend(may_join.then_some(Self::Join));
+        all.push(Self::Pause);
+        all.extend(cut_shapes().into_iter().map(Self::Cut));
+        all.extend([Self::TcpCut, Self::UdpCut, Self::ShardStall]);
+        all
     }
+}
+
+/// The faults of links. Each shape is also cut for only TCP or UDP, and any round can be lossy.
+pub(super) fn cut_shapes() -> Vec<Condition> {
+    use Condition::{LargePackets, LossyLink, OneWayLink, TcpCut, UdpCut};
+    let mut shapes = Condition::all_except(&[TcpCut, UdpCut, LossyLink, LargePackets, OneWayLink]);
+    shapes.retain(|condition| condition.is_on_link());
+    shapes
 }

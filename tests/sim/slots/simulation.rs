@@ -20,9 +20,11 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::Fault;
+use super::fault::cut_shapes;
 use crate::cluster::Host;
 use crate::cluster::StartMode;
 use crate::conditions::NetworkConditions;
+use crate::faults::Condition;
 use crate::local_reads::ReadCounts;
 use crate::status_check::StatusCheck;
 use crate::world::{World, start_all};
@@ -313,12 +315,7 @@ impl Simulation {
         if self.replicas == 3 && self.world.time.chance(0.3) {
             return Fault::Crash;
         }
-        let others = Fault::COMMON.into_iter().filter(|fault| match fault {
-            Fault::Crash => false,
-            Fault::Join => may_join,
-            _ => true,
-        });
-        let others: Vec<Fault> = others.collect();
+        let others = Fault::common(may_join);
         others[self.world.time.random_below(others.len())]
     }
 
@@ -372,17 +369,20 @@ impl Simulation {
                 self.world.stall_shards(victim, span);
             }
         }
-        self.world.network.cuts.extend(fault.cuts(victim, others));
-        if matches!(fault, Fault::TcpCut | Fault::UdpCut) {
-            let shapes = [Fault::CutOff, Fault::Deaf, Fault::Mute, Fault::Apart];
-            let directions =
-                shapes[self.world.time.random_below(shapes.len())].cuts(victim, others);
+        let links = |shape: Condition| {
+            shape.links(victim, if shape == Condition::DeadLink { &others[..1] } else { others })
+        };
+        if let Fault::Cut(shape) = fault {
+            shape.affect(&mut self.world.network, &links(shape), false);
+        } else if matches!(fault, Fault::TcpCut | Fault::UdpCut) {
+            let shapes = cut_shapes();
+            let links = links(shapes[self.world.time.random_below(shapes.len())]);
             if fault == Fault::TcpCut {
-                self.world.network.tcp_cuts.extend(directions);
+                self.world.network.tcp_cuts.extend(links);
                 // Links take some seconds to time out.
                 self.run(0, most);
             } else {
-                self.world.network.udp_cuts.extend(directions);
+                self.world.network.udp_cuts.extend(links);
             }
         }
         self.run(200, most);

@@ -5,6 +5,7 @@ use piccolo_core::node::Persistence;
 
 use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, OUTAGE_MAX, Simulation};
 use crate::cluster::StartMode;
+use crate::faults::Condition;
 use crate::slots::Fault;
 
 impl Simulation {
@@ -14,7 +15,7 @@ impl Simulation {
         self.settle();
         self.set_think_time(BUSY_THINK_MICROS);
         self.run(100, 500);
-        self.world.network.cuts.extend(Fault::CutOff.cuts(victim, others));
+        self.world.network.cuts.extend(Condition::Partition.links(victim, others));
         let first = others[self.world.time.random_below(others.len())];
         let mut restarted = vec![first];
         if fault != Fault::PowerCutAndPartition {

@@ -7,6 +7,7 @@ use piccolo_wal::SyncPolicy;
 
 use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, SECOND, Scenario, Simulation};
 use crate::cluster::StartMode;
+use crate::faults::Condition;
 use crate::slots::Fault;
 
 /// How long after a restart a diff is expected.
@@ -43,7 +44,7 @@ impl Simulation {
     /// Cuts the power, possibly while one node lags, and possibly again during the recovery.
     fn cut_power_and_restart(&mut self, affected: &[usize], victim: usize, others: &[usize]) {
         if self.syncs_always() && self.world.time.chance(0.4) {
-            self.world.network.cuts.extend(Fault::CutOff.cuts(victim, others));
+            self.world.network.cuts.extend(Condition::Partition.links(victim, others));
             self.run(0, 3000);
         }
         loop {

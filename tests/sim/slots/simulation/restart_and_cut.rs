@@ -2,7 +2,7 @@
 
 use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, Simulation};
 use crate::cluster::StartMode;
-use crate::slots::Fault;
+use crate::faults::Condition;
 
 /// When the cut begins, relative to the stop of the other node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,7 +22,7 @@ impl Simulation {
         let timing =
             [Timing::Before, Timing::During, Timing::After][self.world.time.random_below(3)];
         self.log(restarted, &format!("it restarts, and the cut begins {timing:?} its stop"));
-        let cuts = Fault::CutOff.cuts(victim, others);
+        let cuts = Condition::Partition.links(victim, others);
         if timing == Timing::Before {
             self.world.network.cuts.extend(cuts.clone());
             self.run(0, 2000);

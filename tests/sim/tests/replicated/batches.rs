@@ -10,6 +10,7 @@ use piccolo_sim::world::{World, start_all};
 use piccolo_wal::SyncPolicy;
 
 use crate::SECOND;
+use crate::fixture::Fixture;
 
 const ROUND_TRIP: Duration = Duration::from_millis(2);
 const CLIENTS: usize = 15;
@@ -38,15 +39,10 @@ impl Cluster {
     /// The leaders of the keys, and the clients, are spread over so many hosts.
     fn new(shards: u16, leader_hosts: usize, client_hosts: usize) -> Self {
         let mut world = World::with_replicas(1, &[shards; 3], 3);
-        for host in 0..3 {
-            world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);
-            world.drive(host).segment_bytes = Some(16 << 20);
-        }
-        start_all(&mut world, 3);
-        world.settle(60 * SECOND);
-        world.checkers.allow_slow_replies = true;
-        let (network, delay) = (&mut world.network.conditions, ROUND_TRIP.as_micros() as u64 / 2);
-        (network.delay_micros, network.window_bytes, network.loss) = ((delay, delay), 1 << 20, 0.0);
+        world.give_drives(Some(16 << 20));
+        world.form_cluster();
+        let delay = ROUND_TRIP.as_micros() as u64 / 2;
+        world.set_links((delay, delay), 1 << 20);
         let mut leaders = world.served_by();
         let mut led_by = |host| {
             let slot = |key: &String| slot_of(key.as_bytes()).index();
@@ -61,10 +57,8 @@ impl Cluster {
     fn send(&mut self, client: usize, pipeline: &str) {
         let expand = |text: String, at: usize| text.replace(&format!("${at}"), &self.keys[at]);
         let text = (0..4).fold(pipeline.replace("$own", &self.keys[4 + client % CLIENTS]), expand);
-        let it = &mut self.world.clients[client];
-        it.workload.pipeline_depth = 1 << 20;
-        it.script.extend(text.split("; ").map(|command| (line(command), Expected::Recorded)));
-        self.world.schedule_client(client, 0);
+        self.world.clients[client].workload.pipeline_depth = 1 << 20;
+        self.world.send_commands(client, &text);
     }
 
     /// Each client sends `pipeline` again as soon as it has the replies. Returns the mean round

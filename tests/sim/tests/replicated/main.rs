@@ -8,6 +8,7 @@ mod collections;
 mod databases;
 mod disks;
 mod durable_voters;
+mod fixture;
 mod followers;
 mod key_counts;
 mod long_scripts;

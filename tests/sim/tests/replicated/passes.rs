@@ -20,6 +20,7 @@ use piccolo_sim::world::{World, start_all};
 use piccolo_wal::SyncPolicy;
 
 use crate::SECOND;
+use crate::fixture::Fixture;
 
 const ROUND_TRIP: Duration = Duration::from_millis(1);
 const FSYNC_TIME: Duration = Duration::from_millis(2);
@@ -46,11 +47,7 @@ struct Cluster {
 
 impl Cluster {
     fn start(mut world: World) -> Self {
-        let nodes = world.hosts.len();
-        start_all(&mut world, nodes);
-        world.settle(120 * SECOND);
-        world.checkers.allow_slow_replies = true;
-        world.network.conditions.loss = 0.0;
+        world.form_cluster();
         Self { world, _offers: None }
     }
 
@@ -62,17 +59,16 @@ impl Cluster {
     /// The same with only the features of a release.
     fn deployed_as(nodes: usize, shards: u16, release: Option<Release>) -> Self {
         let mut world = World::with_replicas(1, &vec![shards; nodes], 3);
+        world.give_drives(Some(64 << 20));
         for host in 0..nodes {
-            world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);
-            world.drive(host).segment_bytes = Some(64 << 20);
             world.drive(host).work_micros = 10..=40;
             world.set_fsync_time(host, FSYNC_TIME);
             world.hosts[host].compatible_with = release;
             world.hosts[host].locator_request = Some(LocatorRequest::default());
         }
-        let mut world = Self::start(world).world;
-        let (network, delay) = (&mut world.network.conditions, ROUND_TRIP.as_micros() as u64 / 2);
-        (network.delay_micros, network.window_bytes) = ((delay, delay), 1 << 22);
+        world.form_cluster();
+        let delay = ROUND_TRIP.as_micros() as u64 / 2;
+        world.set_links((delay, delay), 1 << 22);
         world.run(SECOND);
         Self { world, _offers: Some(NoOffers::enable()) }
     }

@@ -15,6 +15,7 @@ use piccolo_sim::world::{World, start_all};
 use piccolo_wal::SyncPolicy;
 
 use crate::SECOND;
+use crate::fixture::Fixture;
 
 /// Between any two hosts, including the client's. All turns and fsyncs of an operation together
 /// take less than half of it.
@@ -84,15 +85,11 @@ impl Cluster {
     fn new(seed: u64) -> Self {
         let (mut world, request) =
             (World::with_replicas(seed, &[1 + seed as u16 % 2; 3], 3), LocatorRequest::default());
-        for host in 0..3 {
-            world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);
-            world.hosts[host].locator_request = Some(request.clone());
-        }
-        start_all(&mut world, 3);
-        world.settle(60 * SECOND);
-        world.checkers.allow_slow_replies = true;
-        let (network, delay) = (&mut world.network.conditions, ROUND_TRIP.as_micros() as u64 / 2);
-        (network.delay_micros, network.window_bytes, network.loss) = ((delay, delay), 1 << 20, 0.0);
+        world.give_drives(None);
+        world.hosts.iter_mut().for_each(|host| host.locator_request = Some(request.clone()));
+        world.form_cluster();
+        let delay = ROUND_TRIP.as_micros() as u64 / 2;
+        world.set_links((delay, delay), 1 << 20);
         world.run(5 * SECOND);
 
         let (leaders, locator) = (world.served_by(), request.with_defaults());
@@ -133,19 +130,13 @@ impl Cluster {
         let expand = |text: String, (name, value): &(&str, String)| text.replace(name, value);
         let text =
             self.variables.iter().fold(pipeline.replace("$run", &self.run.to_string()), expand);
-        let commands = text.split("; ").map(|command| (line(command), Expected::Recorded));
-        self.world.clients[client].script.extend(commands);
-        self.world.schedule_client(client, 0);
-        text.split("; ").count()
+        self.world.send_commands(client, &text)
     }
 
     /// Waits for successful replies. Returns the round trips until then, rounded down to a half.
     fn receive(&mut self, client: usize, count: usize) -> f64 {
         let started_at = self.world.time.now;
-        while self.world.clients[client].replies.len() < count {
-            assert!(self.world.time.now < started_at + 5 * SECOND, "no reply");
-            self.world.run(ROUND_TRIP / 100);
-        }
+        self.world.await_replies(client, count, ROUND_TRIP / 100, 5 * SECOND);
         for reply in self.world.clients[client].replies.drain(..) {
             assert!(!matches!(reply, Value::Error(_) | Value::Array(None)), "{reply:?}");
         }

@@ -12,6 +12,7 @@ use piccolo_sim::reply::{Value, line};
 use piccolo_sim::world::{World, start_all};
 
 use crate::SECOND;
+use crate::fixture::Fixture;
 
 const PREFIXES: [&str; 2] = ["", "{t}"];
 
@@ -33,26 +34,19 @@ impl Cluster {
     fn new(unknown_features: u64) -> Self {
         let mut world = World::with_replicas(1, &[1; 3], 3);
         world.hosts[2].unknown_features = unknown_features;
-        start_all(&mut world, 3);
-        world.settle(60 * SECOND);
-        world.checkers.allow_slow_replies = true;
-        let network = &mut world.network.conditions;
-        (network.delay_micros, network.window_bytes) = ((100, 100), 4 << 20);
-        (network.loss, network.fragmentation) = (0.0, 0.0);
+        world.form_cluster();
+        world.set_links((100, 100), 4 << 20);
+        world.network.conditions.fragmentation = 0.0;
         Self { clients: [0, 1, 2].map(|host| world.add_scripted_client(host)), world }
     }
 
     fn send(&mut self, command: &str) {
-        self.world.clients[self.clients[0]].script.push_back((line(command), Expected::Recorded));
-        self.world.schedule_client(self.clients[0], 0);
+        self.world.send_commands(self.clients[0], command);
     }
 
     fn receive(&mut self) -> Value {
-        let reply = (0..60_000).find_map(|_| {
-            self.world.run(Duration::from_millis(1));
-            self.world.clients[self.clients[0]].replies.pop()
-        });
-        reply.expect("a reply within a minute")
+        self.world.await_replies(self.clients[0], 1, Duration::from_millis(1), 60 * SECOND);
+        self.world.clients[self.clients[0]].replies.remove(0)
     }
 
     fn call(&mut self, command: &str) -> Value {

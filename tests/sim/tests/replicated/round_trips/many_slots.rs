@@ -12,6 +12,7 @@ use piccolo_sim::reply::{Value, line};
 use piccolo_sim::world::{World, start_all};
 
 use crate::SECOND;
+use crate::fixture::Fixture;
 
 /// Of the six shards, those on other nodes than the client's.
 const PEER_SHARDS: usize = 4;
@@ -32,11 +33,8 @@ fn each(text: &str, count: usize, separator: &str) -> String {
 impl Cluster {
     fn new() -> Self {
         let mut world = World::with_replicas(1, &[2; 3], 3);
-        start_all(&mut world, 3);
-        world.settle(60 * SECOND);
-        world.checkers.allow_slow_replies = true;
-        let network = &mut world.network.conditions;
-        (network.delay_micros, network.window_bytes, network.loss) = ((200, 300), 1 << 24, 0.0);
+        world.form_cluster();
+        world.set_links((200, 300), 1 << 24);
         let client = world.add_scripted_client(0);
         world.run(SECOND);
         Self { world, client }
@@ -52,18 +50,12 @@ impl Cluster {
 
     fn send(&mut self, clients: &[usize], commands: &str) {
         for client in clients {
-            let script = commands.split("; ").map(|command| (line(command), Expected::Recorded));
-            self.world.clients[*client].script.extend(script);
-            self.world.schedule_client(*client, 0);
+            self.world.send_commands(*client, commands);
         }
     }
 
     fn receive(&mut self, client: usize) -> Value {
-        let deadline = self.world.time.now + 10 * SECOND;
-        while self.world.clients[client].replies.is_empty() {
-            assert!(self.world.time.now < deadline, "client {client} has no reply");
-            self.world.run(Duration::from_micros(200));
-        }
+        self.world.await_replies(client, 1, Duration::from_micros(200), 10 * SECOND);
         let reply = self.world.clients[client].replies.remove(0);
         assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
         reply
