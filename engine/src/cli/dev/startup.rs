@@ -55,12 +55,11 @@ impl Startup<'_> {
     /// gateway cannot be built or its port is taken, that is only reported.
     fn run(&mut self) -> Result<(), Interruption> {
         let ports = self.check_ports_free()?;
-        let rest_address = self.cluster.planner.rest_address();
-        let is_rest_port_free =
-            rest_address.is_some_and(|listen| check_free(listen, "rest-port").is_ok());
-        let build_failure = if is_rest_port_free { self.build_rest_gateway()? } else { None };
+        // The web page and the client ports work while the gateway is being built.
         self.start_nodes(&ports)?;
-        if let Some(listen) = rest_address {
+        if let Some(listen) = self.cluster.planner.rest_address() {
+            let is_port_free = check_free(listen, "rest-port").is_ok();
+            let build_failure = if is_port_free { self.build_rest_gateway()? } else { None };
             // The nodes are useful even without REST.
             let failure = if build_failure.is_some() {
                 build_failure
