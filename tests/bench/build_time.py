@@ -1,20 +1,25 @@
-"""CPU time of the README's first command and of `cargo test`, each from an empty target directory.
+"""The time of the README's first command and of `cargo test`, each from an empty target directory.
 
   python3 -m tests.bench.build_time [--only first|test] [--keep FOLDER] COMMIT
 
+It prints CPU time, wall time, and the slowest units of each build.
 Takes many minutes. Run it for two commits on the same machine, and compare the totals.
 """
 
 import argparse
+import json
 import os
 import re
 import resource
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 from tests.harness.project import ROOT
+
+SLOWEST_UNITS = 5
 
 
 def first_command(tree: Path) -> list[str]:
@@ -30,19 +35,32 @@ def children_cpu_seconds() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
+def slowest_units(report: Path) -> list[tuple[float, str]]:
+    """The wall time and name of the slowest units in the report of `cargo --timings`."""
+    data = report.read_text().partition("const UNIT_DATA = ")[2]
+    units, _ = json.JSONDecoder().raw_decode(data)
+    times = [(unit["duration"], f"{unit['name']} {unit['target'].strip()}") for unit in units]
+    return sorted(times, reverse=True)[:SLOWEST_UNITS]
+
+
 def measure(tree: Path, target: Path, commands: list[str]) -> bool:
-    """Prints the CPU time of each cargo command, and returns whether all have succeeded."""
+    """Prints the times of each cargo command, and returns whether all have succeeded."""
     target.mkdir()
     environment = os.environ | {"CARGO_TARGET_DIR": str(target)}
-    began, is_ok = children_cpu_seconds(), True
+    total_cpu, total_wall, is_ok = 0.0, 0.0, True
+    print(f"{'CPU':>9}{'wall':>9}", flush=True)
     for command in commands:
-        before = children_cpu_seconds()
+        cpu_before, wall_before = children_cpu_seconds(), time.monotonic()
         words = ["cargo", "--locked", *command.split()]
         status = subprocess.run(words, cwd=tree, env=environment, stdout=sys.stderr).returncode
-        seconds = children_cpu_seconds() - before
-        print(f"{seconds:7.0f} s  cargo {command}{' FAILED' if status else ''}", flush=True)
-        is_ok &= status == 0
-    print(f"{children_cpu_seconds() - began:7.0f} s  total", flush=True)
+        cpu, wall = children_cpu_seconds() - cpu_before, time.monotonic() - wall_before
+        print(f"{cpu:7.0f} s{wall:7.0f} s  cargo {command}{' FAILED' if status else ''}")
+        if "--timings" in words and status == 0:
+            for seconds, name in slowest_units(target / "cargo-timings/cargo-timing.html"):
+                print(f"{seconds:16.0f} s    {name.strip()}")
+        sys.stdout.flush()
+        total_cpu, total_wall, is_ok = total_cpu + cpu, total_wall + wall, is_ok and status == 0
+    print(f"{total_cpu:7.0f} s{total_wall:7.0f} s  total", flush=True)
     return is_ok
 
 
