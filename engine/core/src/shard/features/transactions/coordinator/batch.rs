@@ -124,15 +124,18 @@ impl Work for Attempts<'_, '_> {
         self.run_members(attempt, earlier.may_guess()).await
     }
 
-    fn conditions(&self, _: &EarlierAttempts) -> Conditions<'_, impl FnOnce() -> bool + Send> {
+    fn conditions(&self, _: &EarlierAttempts) -> Conditions<'_> {
         Conditions {
             may_await_clock: false,
             may_await_libraries: false,
             libraries: self.libraries,
             origins: &self.batch.origins,
             vote_deadline: None,
-            writes: || self.batch.members.iter().any(|member| member.writes()),
         }
+    }
+
+    fn writes(&self) -> bool {
+        self.batch.members.iter().any(|member| member.writes())
     }
 
     fn on_failure(

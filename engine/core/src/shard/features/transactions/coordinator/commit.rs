@@ -18,7 +18,7 @@ use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task};
 
 /// What an attempt must confirm before it commits.
-pub(super) struct Conditions<'a, W> {
+pub(super) struct Conditions<'a> {
     /// The caller can release the locks, and wait until a leader's clock has caught up.
     pub(super) may_await_clock: bool,
     /// The caller has time to wait for a lease on the function libraries.
@@ -29,8 +29,6 @@ pub(super) struct Conditions<'a, W> {
     pub(super) origins: &'a [PeerWrite],
     /// Replaces the deadline of the attempt's steps, once it begins to commit.
     pub(super) vote_deadline: Option<Moment>,
-    /// Returns whether a pause of writes applies to the attempt.
-    pub(super) writes: W,
 }
 
 impl Coordinator {
@@ -40,7 +38,8 @@ impl Coordinator {
         &self,
         attempt: &mut Attempt,
         executed: &mut Executed,
-        conditions: Conditions<'_, impl FnOnce() -> bool>,
+        conditions: Conditions<'_>,
+        writes: impl FnOnce() -> bool,
     ) -> Result<(), AttemptError> {
         // "Time": of two keys that expire together, the attempt has seen both or neither.
         attempt.confirm_time(conditions.may_await_clock).await?;
@@ -67,7 +66,7 @@ impl Coordinator {
         // A client can be canceled or stopped at any time, so nothing waits between these two
         // checks and the commit.
         confirm_awaited(conditions.origins)?;
-        self.confirm_permission(conditions.writes)?;
+        self.confirm_permission(writes)?;
         if conditions.vote_deadline.is_some() {
             call::set_deadline(conditions.vote_deadline);
         }

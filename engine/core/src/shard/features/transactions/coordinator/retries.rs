@@ -33,8 +33,10 @@ pub(super) trait Work {
     ) -> Result<Executed, AttemptError>;
 
     /// What the attempt that has just executed it must confirm.
-    fn conditions(&self, earlier: &EarlierAttempts)
-    -> Conditions<'_, impl FnOnce() -> bool + Send>;
+    fn conditions(&self, earlier: &EarlierAttempts) -> Conditions<'_>;
+
+    /// Whether a pause of writes applies to it.
+    fn writes(&self) -> bool;
 
     /// Decides what follows an attempt that has changed nothing.
     fn on_failure(
@@ -104,7 +106,8 @@ impl Coordinator {
             };
             let result = async {
                 let mut executed = work.execute(&mut attempt, earlier).await?;
-                self.commit(&mut attempt, &mut executed, work.conditions(earlier)).await?;
+                let conditions = work.conditions(earlier);
+                self.commit(&mut attempt, &mut executed, conditions, || work.writes()).await?;
                 Ok(executed)
             }
             .await;

@@ -205,10 +205,7 @@ impl Work for Single<'_> {
         Ok(executed)
     }
 
-    fn conditions(
-        &self,
-        earlier: &EarlierAttempts,
-    ) -> Conditions<'_, impl FnOnce() -> bool + Send> {
+    fn conditions(&self, earlier: &EarlierAttempts) -> Conditions<'_> {
         let forwarded = self.coordinator.forwarded.as_ref();
         Conditions {
             may_await_clock: !earlier.has_awaited_clock,
@@ -217,8 +214,11 @@ impl Work for Single<'_> {
             origins: forwarded.map_or(&[], |deadlines| deadlines.origin.as_slice()),
             // Its commands have run in time, so the votes may take the rest of its sender's time.
             vote_deadline: forwarded.map(|deadlines| deadlines.commit),
-            writes: || is_write_for_pause(self.program),
         }
+    }
+
+    fn writes(&self) -> bool {
+        is_write_for_pause(self.program)
     }
 
     fn on_failure(
