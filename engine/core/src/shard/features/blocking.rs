@@ -50,7 +50,8 @@ const POPS_IN_DOUBT_MAX: usize = 1 << 16;
 const POPS_IN_DOUBT_ERROR: &str = "BUSY too many blocking pops have not been answered by their \
     slots. Nothing was changed; see `piccolo status`.";
 
-/// The most [runs](call::KeyRun) in one blocking command. Each may need a request.
+/// The most [runs](call::KeyRun) of consecutive keys of one slot in a blocking command. Each may
+/// need a request.
 const RUNS_MAX: usize = 4096;
 const TOO_MANY_SLOTS_ERROR: &str = "ERR the keys are spread over more than 4096 slots: name fewer \
     keys, or give them the same {hashtag}";
@@ -65,7 +66,7 @@ struct Waiter {
     pops_in: Option<Slot>,
     /// The command has found nothing, and counts as a blocked client.
     has_waited: bool,
-    /// Its task must check its WAITs when routes change.
+    /// It waits at several leaders, so its task must check those waits when routes change.
     has_several_runs: bool,
     /// The CLIENT UNBLOCK requests, which are answered once the take in flight is.
     unblockers: Vec<(Requester, EndOfWait)>,

@@ -191,7 +191,8 @@ impl TimeReport {
     }
 }
 
-/// A request from a coordinator to a slot's leader.
+/// A request from a coordinator to a slot's leader. Most writes across nodes commit with the steps
+/// of `CommitStep`, which begin with `Stage`. `Prepare` and `Commit` are those of a serial commit.
 ///
 /// An attempt numbers the steps that take locks in each slot. A step that ends the attempt says
 /// how many there were, so that the slot notices if it has lost any.
@@ -202,10 +203,11 @@ pub(crate) enum Step<'a> {
     /// Has the leader coordinate a whole transaction, in a batch with others that need its slot.
     /// The answer is a [`Submitted`], `Skipped` or an error.
     Submit(Commands<'a>),
-    /// Executes commands without changing the slot. Never waits for a lock.
+    /// Executes commands without changing the slot. It waits only for the locks of attempts that
+    /// need no further lock, and otherwise answers `Conflict`.
     Run(Run<'a>),
-    /// Rolls back the last calls, and executes others as a `Run` would. The answer is a `Replaced`,
-    /// or `Lost`.
+    /// Rolls back the last calls, if any, and executes others as a `Run` would. Scripts send this
+    /// step instead of `Run`. The answer is a `Replaced`, or `Lost`.
     Replace(Replace<'a>),
     /// Waits until the whole slot can be locked. Always has the number 0.
     Lock(AttemptId),
@@ -238,7 +240,8 @@ pub(crate) enum Step<'a> {
     Forget(AttemptId),
 }
 
-/// How the answer to a step begins.
+/// How the answer to a step begins. The leader's module `parallel_commit` lists what these answers
+/// mean to a `CommitStep`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StepAnswer {
     /// The step has succeeded, or the attempt has committed.

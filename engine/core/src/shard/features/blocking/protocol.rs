@@ -282,7 +282,9 @@ impl ForwardedTake {
 }
 
 /// Repeats a take until an answer tells its outcome. The leader keeps a receipt with the answer, so
-/// a repeat pops nothing twice. `None` if nobody needs the outcome any more.
+/// a repeat pops nothing twice. `None` if nobody needs the outcome any more. If the outcome stays
+/// unknown for too long, the client gets `UNKNOWN`. The repeats go on, so that a popped element is
+/// put back.
 async fn learn_outcome(
     call: &BlockingCall,
     take: ForwardedTake,

@@ -1,5 +1,6 @@
-//! The coordinator of a transaction across slots. It runs at the client's shard: it executes the
-//! commands under locks, commits in two phases, and starts again after a conflict.
+//! The coordinator of a transaction across slots: it executes the commands under locks, commits in
+//! two phases, and starts again after a conflict. It runs at the client's shard, or at a leader to
+//! which the transaction was submitted.
 //!
 //! | part | what it does |
 //! |---|---|
@@ -19,7 +20,7 @@
 //! | [`on_copies`] | runs many commands on few keys at the coordinator |
 //! | [`time`] | the time at which all slots run an attempt |
 //! | [`values`] | reads and writes values, in pages if they are large |
-//! | [`resolution`] | finishes an attempt after its commit point, also without its coordinator |
+//! | [`resolution`] | finishes or aborts an attempt that has intents, also without its coordinator |
 
 pub(crate) mod attempt;
 pub(super) mod batch;

@@ -70,7 +70,8 @@ use postponed_steps::PostponedSteps;
 use votes::{Durability, PendingVotes};
 
 /// Locks without an intent are released after this time without a step: their coordinator may be
-/// unreachable. Commands that wait for them time out later.
+/// unreachable. Commands that wait for them time out later. If its heartbeats stop, as in a crash,
+/// they are released after about a second.
 pub(super) const IDLE_LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The least time for which a slot keeps locks for messages. Its clock may be 10 % faster.
 pub(crate) const KEPT_LOCKS_TIME_MIN: Duration =

@@ -26,7 +26,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::simulation::Path;
 
-/// `Run`, `Prepare` and `Commit`.
+/// One to run, one to store the intents, and one to replicate them.
 const ROUNDS_ACROSS_SLOTS: usize = 3;
 
 /// How an EXEC runs.

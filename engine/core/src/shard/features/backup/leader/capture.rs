@@ -110,7 +110,7 @@ impl Capture {
         let passed = match (delta, cursor) {
             (_, None) if !self.scanned.contains(slot) => return,
             (Delta::Whole(..), _) => None,
-            // "Large values", rule 4: a backup has no hidden keys, so it cannot rename one.
+            // `large-values.md`, rule 4: a backup has no hidden keys, so it cannot rename one.
             (Delta::Records(records), None) if !records::has_rename_of_hidden_key(records) => {
                 Some(Cow::Borrowed(records))
             }

@@ -1,5 +1,7 @@
 //! Serves a woken client before later commands: its keys are *held* until its take arrives, or its
-//! reservation ends. A request on a held key waits in its slot's queue, which the take overtakes.
+//! reservation ends. A request on a held key waits in its slot's queue, which the take overtakes. A
+//! client that waits in several slots gets no hold, so a plain pop can take its element. It then
+//! waits again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

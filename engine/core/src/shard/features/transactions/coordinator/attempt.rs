@@ -209,8 +209,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Locks whole slots, before any other step. Attempts wait only here, and in ascending order of
-    /// slots, so they cannot deadlock.
+    /// Locks whole slots, before any other step. Only here does an attempt wait for one that may
+    /// need further locks. It waits in ascending order of slots, so attempts cannot deadlock.
     pub(super) async fn wait_for_slots(
         &mut self,
         slots: &BTreeSet<Slot>,

@@ -1,5 +1,6 @@
-//! Finishes an attempt whose outcome the decision slot knows. Its coordinator does that after the
-//! commit. A slot does it for an intent or a decision that has been there too long.
+//! Finishes an attempt that has stored intents. Its coordinator does that after the commit. A slot
+//! does it for an intent or a decision that has been there too long. For a staged intent, the
+//! decision slot first finds the outcome.
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;

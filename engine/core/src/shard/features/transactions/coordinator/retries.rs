@@ -80,7 +80,8 @@ pub(in crate::shard::features::transactions) struct EarlierAttempts {
     pub(super) is_guessing_refused: bool,
     /// A script has needed other slots than that of its declared keys.
     pub(crate) has_left_slot: bool,
-    /// A leader has sent the transaction back, so it is not submitted again.
+    /// A leader has sent the transaction back, so the next attempt runs here. If that of a script
+    /// has a conflict, the script is submitted again.
     pub(crate) must_run_alone: bool,
     pub(super) submission_count: usize,
 }

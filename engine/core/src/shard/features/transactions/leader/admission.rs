@@ -59,7 +59,7 @@ impl SlotLocks for Locks {
             }
             // Otherwise a client would conflict with its own previous transaction.
             Some(step) if !is_contended && self.will_unlock_soon(&step) => Admission::Blocked,
-            // "Group commit": `Submit` overtakes too, or a batch and its next members could
+            // `Submit` overtakes too, or a batch and its next members could
             // deadlock.
             _ => Admission::Overtakes,
         }

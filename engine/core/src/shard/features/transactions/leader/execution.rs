@@ -180,7 +180,8 @@ impl Participant<'_> {
         }
 
         // A `Run` does not wait here for a lock, so attempts cannot deadlock. After a conflict, its
-        // coordinator starts again, and waits in the order of the slots.
+        // coordinator submits the transaction to this leader, or else waits for the slot with
+        // `Lock`.
         let footprint = Footprint::of(kind, body);
         if mode != RunMode::Unlocked
             && let Err(answer) = self.lock(id, number, &footprint)

@@ -1,8 +1,7 @@
 //! Large values, which are replicated in pages before their attempt commits.
 //!
 //! The pages are ordinary changes of a *hidden key* in the system database. The attempt's writes
-//! only rename that key. The numbered rules are those of "Large values" in
-//! `docs/internals/two-phase-commit.md`.
+//! only rename that key. The numbered rules are those of `docs/internals/large-values.md`.
 
 use piccolo_schema::database::Database;
 use piccolo_schema::features::RELEASE_0_6;

@@ -192,6 +192,7 @@ impl LockHolder {
                 .all(|(_, record)| record.key().is_some_and(|key| self.keys.contains(key)))
     }
 
+    /// Whether this is the decision slot of a parallel commit, and has stored its intent.
     pub(crate) fn is_staged(&self) -> bool {
         !self.staged_slots.is_empty()
     }

@@ -1,6 +1,7 @@
-//! A slot's part in a parallel commit: all slots store their intents at once, and the attempt has
-//! committed as soon as every intent is stored. The numbered rules are those of "Parallel commit"
-//! in `docs/internals/two-phase-commit.md`.
+//! A slot's part in a parallel commit: all slots store their intents at once. The client gets its
+//! reply once each intent is on a majority. As with a SET, a power cut can undo that until all are
+//! durable. The numbered rules are those of "Parallel commit" in
+//! `docs/internals/two-phase-commit.md`.
 //!
 //! | step | answers |
 //! |---|---|

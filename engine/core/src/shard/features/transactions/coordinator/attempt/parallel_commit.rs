@@ -188,8 +188,8 @@ impl Attempt {
         // Rule 2: no slot applies its writes until every intent is durable.
         let checks = unsynced.iter().map(|slot| request(self.id, CommitStep::Check, *slot));
         if complete_steps(checks.collect()).await.is_ok() {
-            // Rule 8: only this coordinator, which has replied, sends `Install`. Without disks,
-            // `Apply` follows soon enough.
+            // Rule 8: only this coordinator sends `Install`, because it has replied and so will not
+            // cancel. Without disks, `Apply` follows soon enough.
             let written =
                 other_slots.iter().filter(|slot| has_disk && self.participants[slot].has_writes);
             let installs =
