@@ -89,13 +89,17 @@ impl Slots {
         }
     }
 
-    /// Serves the postponed steps that are due, and sends the held answers to steps whose commit,
-    /// fsync or revocation is done.
+    /// Must follow the turn's tasks, whose `Stage` steps make the postponed ones due.
     #[inline]
-    pub(crate) fn send_durable_votes(&mut self, env: &mut ShardEnv) {
+    pub(crate) fn serve_postponed_steps(&mut self, env: &mut ShardEnv) {
         while let Some(step) = self.participants.postponed_steps.take_due(env.context.now.moment) {
             self.serve(env, &SlotWorkRequest { head: step.head, body: &step.body }, step.requester);
         }
+    }
+
+    /// Sends the held answers to steps whose commit, fsync or revocation is done.
+    #[inline]
+    pub(crate) fn send_durable_votes(&mut self, env: &mut ShardEnv) {
         self.participants.votes.send_durable(&mut self.replicas, env);
         if !self.participants.delayed_answers.is_empty() {
             self.participants.delayed_answers.send_due(&self.replicas, env);

@@ -70,6 +70,7 @@ impl Shard {
         self.dispatch_events();
         self.clients.send_deferred(&mut self.slots, &mut self.env);
         self.clients.run_tasks(&mut self.slots, &mut self.env);
+        self.slots.serve_postponed_steps(&mut self.env);
         if self.env.context.uses_messaging {
             self.clients.run_messaging(&mut self.slots, &mut self.env);
         }

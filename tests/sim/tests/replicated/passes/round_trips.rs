@@ -228,3 +228,25 @@ fn a_loop_of_pops_and_a_loop_after_a_transfer_take_few_rounds() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_script_in_a_multi_guesses_after_a_listing_and_the_other_commands_run_once() {
+    let mut cluster = Cluster::deployed(4, 1);
+    let client = cluster.connect(1)[0];
+    let values: String = (0..200).map(|id| format!("value:{id} {id} ")).collect();
+    cluster.call(client, &format!("MSET {values}"));
+    let sum = "local sum = 0 for _, key in ipairs(redis.call('KEYS', 'value:*')) do \
+        sum = sum + redis.call('GET', key) end return sum";
+    let second = "return redis.call('INCR', 'after') + redis.call('GET', 'value:0')";
+    for number in 1..=2 {
+        cluster.call(client, "WATCH value:1");
+        let before = cluster.rounds();
+        let commands =
+            ["INCR before".into(), eval(sum, "0"), "INCR after".into(), eval(second, "0")];
+        let replies = cluster.call_pipeline(client, &multi(commands));
+        assert_eq!(numbers(&replies[5]), [number, 19_900, 2 * number - 1, 2 * number]);
+        let rounds = cluster.rounds() - before;
+        assert!(rounds <= 30, "{rounds} rounds");
+    }
+}

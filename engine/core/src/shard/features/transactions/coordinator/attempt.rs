@@ -3,7 +3,7 @@
 mod budget;
 mod commit;
 pub(crate) mod guesses;
-mod history;
+pub(super) mod history;
 mod members;
 mod pages;
 mod parallel_commit;

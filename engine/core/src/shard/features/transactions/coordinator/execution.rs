@@ -43,6 +43,12 @@ impl Coordinator {
     ) -> Result<Executed, AttemptError> {
         let mut executed = Executed::default();
         let (mut rest, mut watched) = (&program.commands[..], program.watched);
+        if let Some(result) = attempt.final_result_before_script() {
+            let is_script =
+                |queued: &&QueuedCommand| matches!(queued.command.place, Place::Script(_));
+            (executed, rest, watched) =
+                (result, &rest[rest.iter().position(is_script).unwrap_or(0)..], &[]);
+        }
         let options = RunOptions::for_client(self.resp3);
         loop {
             let round;
@@ -95,7 +101,13 @@ impl Coordinator {
         let mut call =
             Call { coordinator: self, attempt, command, args: args.args(), database, options };
         match command.place {
-            Place::Script(_) => call.run_script(executed, !program.has_several_parts()).await,
+            Place::Script(_) => {
+                let is_first = program.script().is_some_and(|first| std::ptr::eq(first, queued));
+                if is_first {
+                    call.attempt.keep_result_before_script(executed);
+                }
+                call.run_script(executed, is_first).await
+            }
             _ if !program.is_exec => call.run_as(call.plan(true)).await,
             _ => call.run().await,
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::time::Moment;
 
+use super::attempt::history::History;
 use super::attempt::pass::{Mode, Pass};
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
@@ -142,6 +143,7 @@ impl<'a> Passes<'a> {
             self.members[member].0.scripts.show_output(&mut attempt.pass.member().repetition);
         }
         self.confirmed_count += 1;
+        attempt.pass.member().history = History::default();
         result.inspect(|_| attempt.confirm_calls())
     }
 

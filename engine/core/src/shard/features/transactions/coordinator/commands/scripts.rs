@@ -39,8 +39,9 @@ const CALLS_BEFORE_DEFERRING: Threshold = Threshold { normal: 16, low: 1 };
 /// The state of one run of a script.
 #[derive(Default)]
 struct Run {
-    /// It is its member's only command, so it can guess again after a call that needs steps.
-    is_whole_member: bool,
+    /// It is its member's first script, so it can guess again after a call that needs steps. To
+    /// repeat a later one, the earlier scripts would need histories too.
+    has_history: bool,
     call_count: usize,
     sweep_count: usize,
     deferred: DeferredCalls,
@@ -51,7 +52,7 @@ impl Call<'_> {
     pub(in super::super) async fn run_script(
         &mut self,
         executed: &mut Executed,
-        is_whole_member: bool,
+        has_history: bool,
     ) -> Outcome {
         let Self { coordinator, command, ref args, database, options, .. } = *self;
         let resp3 = options.format.resp3;
@@ -63,7 +64,7 @@ impl Call<'_> {
         let keys = ScriptKeys::new(coordinator.hasher, coordinator.scripts.user_name(), args);
         let credit = with_clients(|clients, _, _| clients.guesses.credit_of(&keys));
         self.attempt.pass.begin_script(keys, credit);
-        let run = Run { is_whole_member, ..Run::default() };
+        let run = Run { has_history, ..Run::default() };
         let outcome = self.continue_script(&mut script, run, executed).await;
         self.attempt.pass.end_script();
         script.recycle();
@@ -86,7 +87,9 @@ impl Call<'_> {
                 ScriptProgress::Called(call) => call,
                 ScriptProgress::Aborted(error) => return Err(Failure::of_command(error).into()),
                 ScriptProgress::Finished(reply, published) => {
-                    self.attempt.repeat_final_call(run.call_count, None)?;
+                    if run.has_history {
+                        self.attempt.repeat_final_call(run.call_count, None).await?;
+                    }
                     run.deferred.send(self.attempt).await?;
                     executed.messages.extend(published);
                     return Ok(reply);
@@ -142,7 +145,9 @@ impl Call<'_> {
         let (args, number) = (call.args.args(), run.call_count);
         run.call_count += 1;
         run.sweep_count += usize::from(matches!(command.place, Place::Sweep(_)));
-        if let Some(reply) = attempt.repeat_final_call(number, Some(&call))? {
+        if run.has_history
+            && let Some(reply) = attempt.repeat_final_call(number, Some(&call)).await?
+        {
             return Ok(reply);
         }
 
@@ -168,7 +173,7 @@ impl Call<'_> {
             Place::Sweep(sweep) => inner.sweep(sweep, run.sweep_count).await?,
             _ => inner.run().await?,
         };
-        if guesses && run.is_whole_member {
+        if guesses && run.has_history {
             attempt.pass.add_to_history(call, &reply);
         }
         Ok(reply)
