@@ -1,6 +1,8 @@
 //! Compares the costs of generated scripts with those in a cluster that cannot guess.
 //! `--nocapture` shows the worst ratios. `tests/bench/guessing.py` also compares CPU time.
 
+use std::time::Duration;
+
 use piccolo_core::simulation::Path;
 use piccolo_schema::release::Release;
 use piccolo_sim::reply::Value;
@@ -13,6 +15,8 @@ const PARTS: &str = include_str!("../../../../bench/guessing.lua");
 const NODES: usize = 5;
 const RUNS: usize = 3;
 const JOB_COUNTS: [usize; 6] = [0, 3, 10, 40, 100, 200];
+/// The last steps of a commit are postponed, and those of the setup must not count for the script.
+const SETUP_COMMIT_TIME: Duration = Duration::from_millis(250);
 const BYTES_RATIO_MAX: f64 = 3.0;
 /// Traffic of idle nodes can exceed that of a short script. So a script with a higher ratio is
 /// measured again, and the fewest bytes of each cluster count.
@@ -77,7 +81,7 @@ impl Cluster {
                 eval(&format!("{prelude}\n{body}\nreturn result -- {repetition}"), &arguments)
             };
             self.call(client, &command(setup, &text));
-            self.world.run(PAUSE);
+            self.world.run(SETUP_COMMIT_TIME);
             let bytes = self.world.network.peer_bytes;
             Path::take_counts();
             let replies = self.call_pipeline(client, &[command(&script.body, "-")]);

@@ -214,11 +214,11 @@ fn a_loop_of_pops_and_a_loop_after_a_transfer_take_few_rounds() {
     ];
     let mut cluster = Cluster::deployed(4, 1);
     let clients = cluster.connect(2);
-    let elements: String = (0..ELEMENTS).map(|id| id.to_string() + " ").collect();
     for shape in shapes {
         // The second call starts with what the first has learned.
         for client in clients.iter().flat_map(|client| [*client; 2]) {
-            cluster.call_pipeline(client, &["DEL other".into(), format!("RPUSH list {elements}")]);
+            cluster.call(client, "DEL other");
+            cluster.fill(client, "RPUSH list", "#", ELEMENTS);
             let before = cluster.rounds();
             let reply = cluster.call(client, &eval(&format!("local n = 0 {shape} return n"), "0"));
             cluster.world.run(PAUSE);
@@ -234,8 +234,7 @@ fn a_loop_of_pops_and_a_loop_after_a_transfer_take_few_rounds() {
 fn a_script_in_a_multi_guesses_after_a_listing_and_the_other_commands_run_once() {
     let mut cluster = Cluster::deployed(4, 1);
     let client = cluster.connect(1)[0];
-    let values: String = (0..200).map(|id| format!("value:{id} {id} ")).collect();
-    cluster.call(client, &format!("MSET {values}"));
+    cluster.fill(client, "MSET", "value:# #", 200);
     let sum = "local sum = 0 for _, key in ipairs(redis.call('KEYS', 'value:*')) do \
         sum = sum + redis.call('GET', key) end return sum";
     let second = "return redis.call('INCR', 'after') + redis.call('GET', 'value:0')";

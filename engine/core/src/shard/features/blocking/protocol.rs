@@ -190,7 +190,7 @@ fn set_pops_in(call: &BlockingCall, slot: Option<Slot>) {
 pub(super) fn close_claim(claim: Option<ClaimId>, was_executed: bool) {
     if let Some(id) = claim {
         with_messaging(|messaging, shard| {
-            messaging.blocked.claims.close(shard.tasks(), id, was_executed)
+            messaging.blocked.claims.close(shard.tasks(), id, was_executed);
         });
     }
 }

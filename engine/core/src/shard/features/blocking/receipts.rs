@@ -132,7 +132,7 @@ async fn send_due() {
         if call::slot(request).await.is_err() {
             let until = task::now().moment + SHORT_ANSWER_DELAY;
             with_messaging(|messaging, _| {
-                messaging.blocked.acknowledgments.postpone(slot, id, number, until)
+                messaging.blocked.acknowledgments.postpone(slot, id, number, until);
             });
         }
     }

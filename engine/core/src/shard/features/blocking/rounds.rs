@@ -324,7 +324,7 @@ impl Member {
         debug_assert!(self.decision.get().is_none(), "a member gets one decision");
         self.decision.get_or_init(|| decision);
         with_messaging(|messaging, shard| {
-            shard.tasks().wake(messaging.blocked.waiters[self.waiter].task)
+            shard.tasks().wake(messaging.blocked.waiters[self.waiter].task);
         });
     }
 }

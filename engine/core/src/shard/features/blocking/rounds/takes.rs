@@ -77,7 +77,7 @@ impl Assignment {
                 Path::RoundUndoesPop.count();
                 let popped = Popped::new(&call.blocking, self.slot, call.database, expiry, reply);
                 with_messaging(|messaging, shard| {
-                    messaging.blocked.returns.queue(shard.tasks(), popped)
+                    messaging.blocked.returns.queue(shard.tasks(), popped);
                 });
                 answer = None;
             }

@@ -126,7 +126,7 @@ impl Participant<'_> {
         }
         self.mutate(|keyspace| {
             in_system_database(keyspace, |keyspace| {
-                result = keyspace.restore_part(keyspace.key(name), records).ok()
+                result = keyspace.restore_part(keyspace.key(name), records).ok();
             });
         });
         self.replicas.charge_turn(records.len());

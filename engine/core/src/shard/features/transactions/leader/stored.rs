@@ -63,7 +63,7 @@ pub(super) fn put_intent(keyspace: &mut Keyspace<'_>, id: AttemptId, intent: &[u
 pub(super) fn put_decision_era(keyspace: &mut Keyspace<'_>, id: AttemptId, era: Era) {
     let key = key_of(ERA_PREFIX, id, 0);
     in_system_database(keyspace, |keyspace| {
-        keyspace.put(keyspace.key(&key), &era.0.to_le_bytes(), None)
+        keyspace.put(keyspace.key(&key), &era.0.to_le_bytes(), None);
     });
 }
 

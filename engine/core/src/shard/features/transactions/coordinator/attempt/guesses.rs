@@ -119,7 +119,7 @@ fn reply_for_absent_key(context: &Context, Call { body, options }: &Call) -> Vec
         Ok(command)
             if command.name == "set" || matches!(command.place, Place::Split(_, Merge::Ok)) =>
         {
-            reply.ok()
+            reply.ok();
         }
         _ => reply.integer(1),
     });

@@ -34,7 +34,7 @@ impl MergedKeys<'_> {
             Listing::Keys { pattern } => self.write_matching(pattern, reply),
             Listing::RandomKey { seed } => self.write_key_after(seed, reply),
             Listing::Scan { request } => {
-                _ = with_args(request, |args| self.write_page(args, reply))
+                _ = with_args(request, |args| self.write_page(args, reply));
             }
         }
     }
