@@ -229,6 +229,7 @@ struct Poll {
   cursors @2 :List(UInt64);    # by shard, from the last `news`; empty in the first poll
   fromNow @3 :Bool;            # without cursors: skip the steps that the node already has
   membersDigest @4 :UInt64;    # from the last `news` of shard 0
+  mayWait @5 :Bool;            # the node may hold the poll for 1 s, until a shard has a new step
 }
 
 struct News {

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind::{Interrupted, UnexpectedEof, WouldBlock};
 use std::io::{self, Read, Write};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, poll};
 
 use super::notice::Notice;
 use super::watcher::{ROUND, Watcher};
@@ -13,6 +15,9 @@ use crate::transport::{self, Stream, Transport};
 
 /// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An idle watch waits at most this long for its sockets, and then checks its timeouts.
+const IDLE_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The maximum number of bytes read from one node in a round.
 const READ_BYTES_PER_ROUND_MAX: u64 = 4 << 20;
@@ -75,7 +80,7 @@ impl Watch {
     /// As [`Watcher::next_notice`].
     pub fn wait(&mut self) -> Result<Notice, Error> {
         loop {
-            if let Some(notice) = self.wait_for(ROUND)? {
+            if let Some(notice) = self.wait_for(IDLE_WAIT_MAX)? {
                 return Ok(notice);
             }
         }
@@ -96,11 +101,30 @@ impl Watch {
             #[expect(clippy::disallowed_methods, reason = "the polling interval")]
             thread::sleep(ROUND);
             limit = limit.saturating_sub(ROUND);
+            if self.watcher.is_idle() {
+                let waited = self.wait_for_input(limit.min(IDLE_WAIT_MAX));
+                limit = limit.saturating_sub(waited);
+                (0..waited.as_millis() / ROUND.as_millis()).for_each(|_| self.watcher.end_round());
+            }
             self.receive();
             self.watcher.guard.review();
             self.watcher.end_round();
             self.send();
         }
+    }
+
+    /// Blocks until a socket has input, or for at most `limit`. Returns how long that took.
+    #[expect(clippy::disallowed_methods, reason = "the rounds that pass meanwhile must count")]
+    fn wait_for_input(&self, limit: Duration) -> Duration {
+        let open = self.sockets.values().filter_map(|socket| match socket {
+            Socket::Open(stream) => Some(PollFd::new(transport::socket(stream), PollFlags::IN)),
+            Socket::Connecting(_) => None,
+        });
+        let began = Instant::now();
+        // An error, such as a signal, only ends the wait early.
+        poll(&mut open.collect::<Vec<_>>(), Some(&limit.try_into().unwrap_or_default()))
+            .unwrap_or_default();
+        began.elapsed().min(limit)
     }
 
     /// Passes the available bytes of each open socket to the watcher, without blocking, and reports

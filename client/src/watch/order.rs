@@ -68,6 +68,11 @@ impl ReorderBuffer {
         self.resync.as_ref().is_some_and(|resync| resync.cause.is_none())
     }
 
+    /// Whether no timeout is running: no resync, and no step that waits for an earlier one.
+    pub(super) fn is_idle(&self) -> bool {
+        self.resync.is_none() && self.out_of_order_steps.is_empty()
+    }
+
     /// Forgets all positions: further steps may come from another cluster, with unrelated versions.
     /// Starts a resync.
     pub(super) fn reset_positions(&mut self) {

@@ -5,14 +5,17 @@ use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::identity::{Identity, Mismatch};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::kv::{self, Item, Reason};
-use piccolo_schema::watch::Poll;
 use piccolo_schema::watch::reply::PollReply;
+use piccolo_schema::watch::{POLL_WAIT_MAX, Poll};
 
+use super::watcher::ROUND;
 use crate::conversation::{Broken, parse_resp_refusal};
 use crate::greeting::{Greeting, is_named_user, require_users};
 
 /// The number of rounds within which a healthy node replies.
 const SILENT_ROUNDS_UNTIL_LAGGING: u32 = 5;
+/// A node may take so many more rounds for a poll that may wait.
+const WAITING_ROUNDS_MAX: u32 = (POLL_WAIT_MAX.as_millis() / ROUND.as_millis()) as u32;
 
 /// Why a connection cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +43,8 @@ pub(super) struct PolledNode {
     next_poll_request: Poll,
     /// Whether the handshake or the last poll is fully answered, so that the next round polls.
     is_poll_due: bool,
+    /// The node may be holding the last poll, because it has no new change.
+    pub(super) is_poll_waiting: bool,
     /// Shards that have answered the last poll.
     replied_shard_count: u16,
     /// Whether a shard's reply to the last poll left changes unsent.
@@ -66,16 +71,18 @@ impl PolledNode {
 
     /// Whether the node may have many unsent steps.
     pub(super) fn is_behind(&self) -> bool {
-        self.has_more_changes || self.poll_rounds_without_input > SILENT_ROUNDS_UNTIL_LAGGING
+        let wait = if self.is_poll_waiting { WAITING_ROUNDS_MAX } else { 0 };
+        self.has_more_changes || self.poll_rounds_without_input > wait + SILENT_ROUNDS_UNTIL_LAGGING
     }
 
     /// Counts one more round without input, and queues the next poll if the handshake or the last
     /// poll is fully answered.
-    pub(super) fn tick_and_poll_if_due(&mut self) {
+    pub(super) fn tick_and_poll_if_due(&mut self, may_wait: bool) {
         self.poll_rounds_without_input += 1;
         if std::mem::take(&mut self.is_poll_due) {
             self.replied_shard_count = 0;
-            self.next_poll_request.write(&mut self.outbox);
+            self.is_poll_waiting = may_wait;
+            self.next_poll_request.write_with_wait(may_wait, &mut self.outbox);
         }
     }
 
@@ -111,6 +118,7 @@ impl PolledNode {
     /// Stores the shard's cursor, any member list, and whether more changes wait. The next poll is
     /// due once every shard has replied.
     fn record_reply(&mut self, reply: &PollReply) {
+        self.is_poll_waiting = false;
         self.next_poll_request.cursors.resize(reply.shards.into(), 0);
         self.next_poll_request.cursors[usize::from(reply.shard)] = reply.cursor;
         if !reply.members.is_empty() {

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::greeting::Greeting;
 use crate::guard::ClusterGuard;
 
-/// Time between two polls of a node.
+/// The shortest time between two polls of a node. A node without changes holds a poll for longer.
 pub const ROUND: Duration = Duration::from_millis(10);
 
 /// Rounds before an address is tried again.
@@ -149,7 +149,11 @@ impl Watcher {
     /// the members and reconnects to them, and advances the timers that lead to `Ready` or `Reset`.
     pub fn end_round(&mut self) {
         self.enter_cluster(self.guard.cluster());
-        self.polled_nodes_by_address.values_mut().for_each(PolledNode::tick_and_poll_if_due);
+        // The timeouts need prompt replies, to tell a node without changes from a slow one.
+        let may_wait = self.reorder_buffer.is_idle();
+        for source in self.polled_nodes_by_address.values_mut() {
+            source.tick_and_poll_if_due(may_wait);
+        }
         let hung = self
             .polled_nodes_by_address
             .iter()
@@ -181,6 +185,14 @@ impl Watcher {
             (None, Some(failure)) => Err(failure.clone()),
             (notice, _) => Ok(notice),
         }
+    }
+
+    /// Whether the next rounds have nothing to do until a node replies.
+    pub(super) fn is_idle(&self) -> bool {
+        let waits = |source: &PolledNode| source.is_poll_waiting && source.outbox.is_empty();
+        self.reorder_buffer.is_idle()
+            && self.retry_rounds_left_by_address.is_empty()
+            && self.polled_nodes_by_address.values().all(waits)
     }
 
     fn disconnect(&mut self, address: &str, why: &str) {

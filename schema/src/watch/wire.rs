@@ -18,8 +18,15 @@ const CURSORS_MAX: usize = 1024;
 impl Poll {
     /// Appends the poll as a frame.
     pub fn write(&self, buffer: &mut Vec<u8>) {
+        self.write_with_wait(false, buffer);
+    }
+
+    /// As [`Self::write`]. With `may_wait`, the node may hold the poll until it has a change.
+    #[doc(hidden)]
+    pub fn write_with_wait(&self, may_wait: bool, buffer: &mut Vec<u8>) {
         let mut message = Builder::new_default();
         let mut to = message.init_root::<wire::frame::Builder<'_>>().init_poll();
+        to.set_may_wait(may_wait);
         to.set_database(self.database.number());
         to.set_prefix(&self.prefix);
         to.set_from_now(self.from_now);
@@ -35,6 +42,16 @@ impl Poll {
     ///
     /// The frame is not a valid poll.
     pub fn read(frame: &[u8]) -> Result<Self, Malformed> {
+        Self::read_with_wait(frame).map(|(poll, _)| poll)
+    }
+
+    /// As [`Self::read`], and also returns whether the poll may wait for a change.
+    ///
+    /// # Errors
+    ///
+    /// The frame is not a valid poll.
+    #[doc(hidden)]
+    pub fn read_with_wait(frame: &[u8]) -> Result<(Self, bool), Malformed> {
         let message = framing::open(frame)?;
         let poll = match message.get_root::<wire::frame::Reader<'_>>()?.which()? {
             wire::frame::Poll(poll) => poll?,
@@ -44,13 +61,14 @@ impl Poll {
         if prefix.len() > max {
             return Err(Malformed::TooLong { what: "a prefix", bytes: prefix.len(), max });
         }
-        Ok(Self {
+        let read = Self {
             database: read_database(poll.get_database())?,
             prefix: prefix.to_vec(),
             cursors: poll.get_cursors()?.iter().take(CURSORS_MAX).collect(),
             from_now: poll.get_from_now(),
             members_digest: poll.get_members_digest(),
-        })
+        };
+        Ok((read, poll.get_may_wait()))
     }
 }
 

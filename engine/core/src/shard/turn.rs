@@ -19,7 +19,7 @@ use crate::shard::clients::{Clients, activity};
 use crate::shard::context::{Context, TICK_INTERVAL};
 use crate::shard::env::ShardEnv;
 use crate::shard::features::messaging::leader::drop_standing_requests_of_link;
-use crate::shard::features::watchers::polls::drop_idle_history;
+use crate::shard::features::watchers::polls::{drop_idle_history, wake_waiting_polls};
 use crate::shard::features::{disk_probes, read_only, settings};
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::peers::LinkEvent;
@@ -81,6 +81,9 @@ impl Shard {
         self.dispatch_events();
         self.clients.end_turn(&self.slots, &mut self.env);
         self.slots.write_wal(&self.env.context);
+        if let Some(history) = &mut self.slots.observers.history {
+            wake_waiting_polls(history, &mut self.clients.connections.task_queue, &mut self.env);
+        }
         self.slots.lazy_free.free_dropped_tables();
         let context = &mut self.env.context;
         self.maintenance.publish_slot_stats(&mut self.slots, context);

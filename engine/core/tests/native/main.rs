@@ -4,6 +4,7 @@
 
 mod client;
 mod users;
+mod watch;
 
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@ use piccolo_schema::watch::Poll;
 use crate::client::{Client, client_before_hello};
 
 /// A client of a new node, logged in as a user with these rules. The key `k` has the value 1.
-fn user_with(rules: &str, features: u64) -> Client {
+pub(crate) fn user_with(rules: &str, features: u64) -> Client {
     let mut client = client_before_hello(None, Limits::default());
     let setup = format!("SET k 1\r\nACL SETUSER u on >p {rules}\r\n");
     assert_eq!(client.exchange(setup.as_bytes()), b"+OK\r\n+OK\r\n");

@@ -26,7 +26,7 @@ pub(crate) type Replicas = crate::shard::replicas::Replicas<Observers>;
 #[derive(Debug, Default)]
 pub(crate) struct Observers {
     /// The recent changes that watchers poll for.
-    pub(super) history: Option<Box<WatcherHistory>>,
+    pub(crate) history: Option<Box<WatcherHistory>>,
     /// The requests of blocked and tracking clients that wait for keys to change.
     pub(crate) standing: Option<Box<StandingRequests>>,
     /// The backups that are running.

@@ -23,6 +23,7 @@ use crate::shard::context::Context;
 use crate::shard::replicas::change_feed::{Delta, SlotChange};
 use crate::shard::replicas::local_slot::LocalSlot;
 use crate::shard::replicas::partition::SlotPartition;
+use polls::WaitingPolls;
 use recent::RecentCommittedChanges;
 
 /// Limit on the bytes of committed steps in all shards of a node. Uncommitted steps have the same
@@ -45,6 +46,7 @@ pub(crate) struct WatcherHistory {
     bytes_max: usize,
     recent_committed_changes: RecentCommittedChanges,
     pub(super) last_polled_at: Moment,
+    waiting_polls: WaitingPolls,
 }
 
 /// The gapless sequence of one replica's steps.
@@ -88,7 +90,13 @@ impl WatcherHistory {
             bytes_max,
             recent_committed_changes: RecentCommittedChanges::new(bytes_max, context.now.moment),
             last_polled_at: context.now.moment,
+            waiting_polls: WaitingPolls::default(),
         }
+    }
+
+    /// Whether a poll waits for this shard's next step.
+    pub(crate) fn is_awaited(&self) -> bool {
+        !self.waiting_polls.tasks.is_empty()
     }
 
     /// Records the change that was just applied to `local_slot` as an uncommitted step. Without

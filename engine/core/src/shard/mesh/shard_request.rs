@@ -71,6 +71,10 @@ pub(crate) enum ShardRequest {
     DropStandingRequests(u16, ConnectionId),
     /// Return the shard's events for a watcher, as a frame.
     Poll(Poll),
+    /// Wake a task of the shard `asker` once there is a step after this shard's cursor.
+    AwaitSteps { cursors: Vec<u64>, asker: u16, task: TaskId },
+    /// Wake a task, unless it has ended.
+    Wake(TaskId),
 }
 
 /// The values of INFO's counters at the last CONFIG RESETSTAT. The counters themselves are never

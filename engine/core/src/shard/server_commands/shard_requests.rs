@@ -11,7 +11,7 @@ use crate::shard::clients::client_list::{client_list_line, matches_filter};
 use crate::shard::env::ShardEnv;
 use crate::shard::features::messaging::leader::drop_standing_requests_of_link;
 use crate::shard::features::transactions::leader::key_counts::count_keys_with_intents;
-use crate::shard::features::watchers::polls::answer_watcher_poll;
+use crate::shard::features::watchers::polls::{answer_watcher_poll, await_steps};
 use crate::shard::mesh::client_filter::{ClientFilter, FilterUse};
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
@@ -118,6 +118,12 @@ impl ServerCommands {
             ShardRequest::CacheScript(name, text) => slots.scripts.cache_script(*name, text),
             ShardRequest::ClearScripts => slots.scripts.flush_cache(),
             ShardRequest::Poll(poll) => return answer_watcher_poll(slots, context, poll),
+            ShardRequest::AwaitSteps { cursors, asker, task } => {
+                if !await_steps(slots, context, cursors, *asker, *task) {
+                    env.mesh.notify(*asker, ShardRequest::Wake(*task));
+                }
+            }
+            ShardRequest::Wake(task) => clients.connections.task_queue.wake(*task),
         }
         answer
     }

@@ -118,8 +118,10 @@ pub(crate) fn run_at_sibling(
             if context.now.moment > requester.now.moment { context.now } else { requester.now };
         // A change must not sit in the WAL buffer for as long as its shard sleeps.
         let is_logged = |disk: &WalState| disk.wal.is_seal_scheduled() || !call.command.is_write();
-        // Nor must an answer to a standing request.
-        let wakes = call.command.is_write() && slots.observers.has_standing_requests_for(call.slot);
+        // Nor must an answer to a standing request, or to a poll that waits.
+        let wakes = call.command.is_write()
+            && (slots.observers.has_standing_requests_for(call.slot)
+                || slots.observers.history.as_ref().is_some_and(|history| history.is_awaited()));
         // An idle sibling has not checked the lease of a cache since the command arrived.
         let ran = led
             && !requester.lacks_cache_lease()

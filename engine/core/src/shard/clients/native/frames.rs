@@ -96,7 +96,8 @@ impl NativeInputHandler<'_> {
             let first = native.frame_items_dispatched;
             let (head, value) = inbox.unread()[..frame + behind].split_at(frame);
             let rest = if native.is_watcher {
-                (!self.handle_poll(&Poll::read(head)?)?).then_some(0)
+                let (poll, may_wait) = Poll::read_with_wait(head)?;
+                (!self.handle_poll(&poll, may_wait)?).then_some(0)
             } else {
                 self.handle_items((head, value), first, &mut requests_left)?
             };
@@ -120,9 +121,11 @@ impl NativeInputHandler<'_> {
     }
 
     /// Handles a watcher's poll. Returns false if it must wait and be parsed again.
-    fn handle_poll(&mut self, poll: &Poll) -> Result<bool, ConnectionCloseCause> {
+    fn handle_poll(&mut self, poll: &Poll, may_wait: bool) -> Result<bool, ConnectionCloseCause> {
         let Some(session) = self.connections.session(self.connection_id) else { return Ok(false) };
         match admit(&self.env.context, session, |user| check_poll(user, poll)) {
+            // Parsed again, the poll also has its permissions checked again.
+            Admission::Allowed if may_wait && self.hold_watcher_poll(poll) => Ok(false),
             Admission::Allowed => Ok(self.broadcast_watcher_poll(poll)),
             Admission::MustWait => Ok(false),
             Admission::Refused(reason, detail) => Err(ConnectionCloseCause { reason, detail }),

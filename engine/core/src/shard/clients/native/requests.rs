@@ -4,7 +4,7 @@ use piccolo_command::native::write_command;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
 use piccolo_schema::kv;
 use piccolo_schema::kv::{Answer, Op, Reason, Refusal, Reply, Request, Scan, Value};
-use piccolo_schema::watch::Poll;
+use piccolo_schema::watch::{POLL_WAIT_MAX, Poll};
 
 use super::NativeInputHandler;
 use super::permissions::{Admission, admit, check_request};
@@ -15,14 +15,16 @@ use crate::shard::clients::session::Pause;
 use crate::shard::clients::topology::native_topology;
 use crate::shard::features::keyspace::sweep::Sweep;
 use crate::shard::features::keyspace::sweep::dispatch::sweep_settings;
-use crate::shard::features::watchers::polls::answer_watcher_poll;
+use crate::shard::features::watchers::polls::{answer_watcher_poll, await_steps, is_caught_up};
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::protocol::internal;
 use crate::shard::protocol::internal::NATIVE_SET;
 use crate::shard::protocol::native::{AnswerKind, answer_from_resp};
 use crate::shard::runtime::broadcast::{AnswerMergeFormat, begin_broadcast};
 use crate::shard::runtime::io::ShardIo;
-use crate::shard::runtime::task_runner::begin_task;
+use crate::shard::runtime::task::{OnDisconnect, Task};
+use crate::shard::runtime::task_runner::{begin_task, try_begin_task};
+use crate::shard::runtime::wait;
 use crate::stats::calls::CallResult;
 
 /// Default and maximum for the approximate number of keys in a page.
@@ -173,6 +175,35 @@ impl NativeInputHandler<'_> {
         begun
     }
 
+    /// Lets a poll wait, once, until any shard has a new step. Returns whether it must wait now.
+    pub(super) fn hold_watcher_poll(&mut self, poll: &Poll) -> bool {
+        let (id, context) = (self.connection_id, &mut self.env.context);
+        if self.connections.native_session_mut(id).is_none_or(|native| native.has_poll_waited)
+            || !is_caught_up(self.slots, context, &poll.cursors)
+        {
+            return false;
+        }
+        let deadline = context.now.moment + POLL_WAIT_MAX;
+        let wait = async move {
+            wait::until_woken(deadline).await;
+            Ok(Vec::new())
+        };
+        let make = || Task::new(OnDisconnect::Cancel, wait).without_keys();
+        let Some(task) = try_begin_task(self.connections, context, id, make) else { return true };
+        let (asker, cursors) = (context.index, poll.cursors.clone());
+        await_steps(self.slots, context, &cursors, asker, task);
+        self.env.mesh.broadcast(&ShardRequest::AwaitSteps { cursors, asker, task });
+        self.push_pending_reply(0, PendingReplyFormat::Frame);
+        self.set_poll_waited(true);
+        true
+    }
+
+    fn set_poll_waited(&mut self, has_waited: bool) {
+        if let Some(native) = self.connections.native_session_mut(self.connection_id) {
+            native.has_poll_waited = has_waited;
+        }
+    }
+
     /// Sends a poll to every shard. Returns false if it must wait for the previous poll.
     pub(super) fn broadcast_watcher_poll(&mut self, poll: &Poll) -> bool {
         let (request, format) = (ShardRequest::Poll(poll.clone()), AnswerMergeFormat::Frames);
@@ -180,6 +211,7 @@ impl NativeInputHandler<'_> {
             begin_broadcast(self.connections, self.env, self.connection_id, &request, None, format);
         let Some(task) = begun else { return false };
         self.push_pending_reply(0, PendingReplyFormat::Frame);
+        self.set_poll_waited(false);
         let answer = answer_watcher_poll(self.slots, &self.env.context, poll);
         self.connections.task_queue.push_shard_answer(task, answer);
         true

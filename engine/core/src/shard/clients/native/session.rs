@@ -19,6 +19,8 @@ pub(crate) struct NativeSession {
     pub(crate) has_hello: bool,
     /// The client sends polls instead of requests.
     pub(super) is_watcher: bool,
+    /// The poll at the start of the inbox has had its wait for a change.
+    pub(super) has_poll_waited: bool,
     /// The extent of the frame at the start of the inbox, if that frame is complete.
     pub(super) frame_extent: Option<Extent>,
     /// Number of that frame's requests that are already dispatched.

@@ -1,20 +1,84 @@
 //! Answers the polls of watchers. The first poll starts the shard's [history](super),
 //! which is dropped when the polls stop.
+//!
+//! A poll that would find nothing may first wait, in a task, until any shard has a new step.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_gossip::State;
 use piccolo_schema::time::Moment;
-use piccolo_schema::watch::Poll;
 use piccolo_schema::watch::reply::PollReply;
+use piccolo_schema::watch::{POLL_WAIT_MAX, Poll};
 
 use super::WatcherHistory;
 use crate::shard::context::Context;
 use crate::shard::context::members::{Members, NodeView};
+use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
+use crate::shard::mesh::shard_request::{ShardRequest, TaskId};
+use crate::shard::runtime::task_runner::queue::TaskQueue;
+use crate::shard::transport::ConnectionId;
 
 /// How long the history is kept without a poll.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The tasks, in any shard of the node, whose polls wait for this shard's next step.
+#[derive(Debug, Default)]
+pub(super) struct WaitingPolls {
+    /// The task of each shard and connection, and when it stops waiting by itself.
+    pub(super) tasks: BTreeMap<(u16, ConnectionId), (TaskId, Moment)>,
+    /// The sequence number of the step for which they wait.
+    next_seq: u64,
+}
+
+/// Whether a poll with these cursors would find nothing in this shard.
+pub(crate) fn is_caught_up(replicas: &Replicas, context: &Context, cursors: &[u64]) -> bool {
+    let history = replicas.observers.history.as_ref();
+    let next_seq = history.map(|history| history.recent_committed_changes.next_seq());
+    next_seq.is_some_and(|next_seq| cursors.get(usize::from(context.index)) == Some(&next_seq))
+}
+
+/// Arranges that this shard's next step wakes `task`. Returns false if the task need not wait.
+pub(crate) fn await_steps(
+    replicas: &mut Replicas,
+    context: &Context,
+    cursors: &[u64],
+    asker: u16,
+    task: TaskId,
+) -> bool {
+    let is_caught_up = is_caught_up(replicas, context, cursors);
+    let Some(history) = replicas.observers.history.as_mut().filter(|_| is_caught_up) else {
+        return false;
+    };
+    // Earlier tasks may wait for an earlier step, which this turn has already added.
+    if !history.is_awaited() {
+        history.waiting_polls.next_seq = history.recent_committed_changes.next_seq();
+    }
+    history.waiting_polls.tasks.insert((asker, task.0), (task, context.now.moment + POLL_WAIT_MAX));
+    true
+}
+
+/// Wakes the waiting polls if there is a new step, or if they would delay the node's exit.
+#[inline(never)]
+pub(crate) fn wake_waiting_polls(
+    history: &mut WatcherHistory,
+    own_tasks: &mut TaskQueue,
+    env: &mut ShardEnv,
+) {
+    if history.waiting_polls.next_seq == history.recent_committed_changes.next_seq()
+        && env.context.shutdown_began_at.is_none()
+    {
+        return;
+    }
+    for ((shard, _), (task, _)) in std::mem::take(&mut history.waiting_polls.tasks) {
+        if shard == env.context.index {
+            own_tasks.wake(task);
+        } else {
+            env.mesh.notify(shard, ShardRequest::Wake(task));
+        }
+    }
+}
 
 /// Answers a poll with this shard's steps, encoded as a frame. Starts the history if there is
 /// none. Shard 0 adds the member list if the watcher's is out of date.
@@ -46,9 +110,12 @@ pub(crate) fn answer_watcher_poll(
     frame
 }
 
-/// Drops the history if no watcher has polled recently.
+/// Forgets the polls that have stopped waiting, and the history if no watcher has polled recently.
 pub(crate) fn drop_idle_history(replicas: &mut Replicas, now: Moment) {
     let history = &mut replicas.observers.history;
+    if let Some(history) = history {
+        history.waiting_polls.tasks.retain(|_, (_, until)| now <= *until);
+    }
     if history.take_if(|kept| now.since(kept.last_polled_at) > IDLE_TIMEOUT).is_some() {
         replicas.update_has_consumers();
     }

@@ -59,7 +59,7 @@ impl RecentCommittedChanges {
         }
     }
 
-    fn next_seq(&self) -> u64 {
+    pub(super) fn next_seq(&self) -> u64 {
         self.oldest_seq + self.steps.len() as u64
     }
 }
