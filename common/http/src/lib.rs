@@ -1,6 +1,7 @@
 //! Request checks and encodings shared by a node's admin port and by `cerializer`. No I/O.
 //!
 //! * [`bearer`]: the bearer token check.
+//! * [`gzip`]: compression for clients that ask for it.
 //! * [`host`]: the `Host` header.
 //! * [`percent`]: the percent-encoding of URLs.
 //! * [`query`]: query parameters.
@@ -13,6 +14,8 @@
 #![forbid(unsafe_code)]
 
 pub mod bearer;
+#[doc(hidden)]
+pub mod gzip;
 pub mod host;
 pub mod percent;
 pub mod problem;

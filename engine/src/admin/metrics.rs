@@ -15,13 +15,14 @@ mod tls;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use hyper::StatusCode;
+use hyper::{HeaderMap, StatusCode};
 use piccolo_admin_api::Status;
 use piccolo_admin_api::activity::ClusterActivity;
 use piccolo_core::shard::SharedCounters;
 use piccolo_core::stats::activity;
 use piccolo_core::stats::slowlog::{PUBLISHED_ENTRIES_MAX, SlowEntry};
 use piccolo_core::users::SharedSettings;
+use piccolo_http::gzip;
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
 
 use super::reply::{self, Reply};
@@ -90,10 +91,12 @@ impl Metrics {
         activity::hints(&self.shard_counters)
     }
 
-    /// All metrics in Prometheus' text format.
-    pub(super) fn reply(&self) -> Reply {
+    /// All metrics in Prometheus' text format, compressed if the request's headers ask for that.
+    pub(super) fn reply(&self, headers: &HeaderMap) -> Reply {
         match TextEncoder::new().encode_to_string(&self.registry.gather()) {
-            Ok(text) => reply::text(TEXT_FORMAT, text),
+            Ok(text) => gzip::respond(headers, text.into(), |body| {
+                reply::build_reply(StatusCode::OK, TEXT_FORMAT, body)
+            }),
             Err(error) => {
                 let detail = format!("cannot encode the metrics: {error}");
                 reply::problem(StatusCode::INTERNAL_SERVER_ERROR, &detail)

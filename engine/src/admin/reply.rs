@@ -71,7 +71,7 @@ fn json_line(body: &impl Serialize) -> Vec<u8> {
 }
 
 /// A reply with the media type `kind` and `cache-control: no-store`.
-fn build_reply(status: StatusCode, kind: &'static str, text: Vec<u8>) -> Reply {
+pub(super) fn build_reply(status: StatusCode, kind: &'static str, text: Vec<u8>) -> Reply {
     let mut reply = Response::new(Full::new(Bytes::from(text)));
     *reply.status_mut() = status;
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));

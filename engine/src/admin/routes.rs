@@ -153,7 +153,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         IDENTITY_PATH => identity::answer(query, status, &diagnostics),
         // The listener answers its GET and HEAD.
         DEPARTURE_PATH => method_not_allowed("GET, HEAD"),
-        "/metrics" => metrics.reply(),
+        "/metrics" => metrics.reply(request.headers()),
         "/v1/cluster" => {
             let forecast = Forecast::of(status, &diagnostics);
             let mut reply = diagnostics.into_cluster_reply(status);

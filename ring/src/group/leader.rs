@@ -89,6 +89,16 @@ impl LeaderState {
 }
 
 impl Group {
+    /// Each other voter, with the last version that it has acknowledged. Empty unless this replica
+    /// leads.
+    #[doc(hidden)]
+    pub fn acked_versions(&self) -> impl Iterator<Item = (NodeId, Version)> {
+        let state = if let Role::Leader(state) = &self.role { Some(&**state) } else { None };
+        let followers = state.into_iter().flat_map(LeaderState::active_followers);
+        let voters = followers.filter(|progress| self.config.has_voter(progress.node));
+        voters.map(|progress| (progress.node, progress.acked))
+    }
+
     /// Appends and replicates a change that the serving leader has made under
     /// [`Self::next_version`]. `behind_cursor` returns the change's records that lie behind a given
     /// snapshot cursor.

@@ -11,6 +11,7 @@ mod expiry;
 mod largest_slot;
 pub(crate) mod migration;
 mod recovery;
+mod replication_lag;
 mod retransmits;
 pub(super) mod route_digests;
 pub(crate) mod scrub;
@@ -39,6 +40,7 @@ use largest_slot::LargestSlot;
 use migration::Migrations;
 use recovery::poll::RecoveryPolls;
 use recovery::quorum_loss::QuorumLossRecovery;
+use replication_lag::ReplicationLag;
 use retransmits::Retransmits;
 use route_digests::RouteDigestSender;
 use scrub::Scrub;
@@ -53,6 +55,7 @@ pub(crate) struct Maintenance {
     elections: Elections,
     pub(crate) migrations: Migrations,
     retransmits: Retransmits,
+    replication_lag: ReplicationLag,
     /// Recovers slots that have lost their quorum for good, where replicas are only in memory.
     quorum_loss: QuorumLossRecovery,
     /// Recovers leaderless slots whose replicas may be on disk, by asking every member.
@@ -77,6 +80,7 @@ impl Maintenance {
             elections: Elections::default(),
             migrations: Migrations::default(),
             retransmits: Retransmits::new(now),
+            replication_lag: ReplicationLag::default(),
             quorum_loss: QuorumLossRecovery::default(),
             polls: RecoveryPolls::default(),
             route_digest_sender: RouteDigestSender::new(now),
@@ -311,8 +315,13 @@ impl Maintenance {
             self.quorum_loss.record_if_quorum_lost(slots, &env.context, slots.slot_index(slot));
             self.migrations.mark_if_misplaced(slots, env, slot);
             self.census.check_for_lag(slots, env, slot);
+            if let Some(group) = slots.group(slot) {
+                self.replication_lag.visit(group, now);
+            }
         });
         if self.retransmits.is_idle() {
+            let lag = self.replication_lag.end_round();
+            env.context.own_shared_counters().replication_lag_micros.set(lag.as_micros() as u64);
             self.quorum_loss.recover_lost_slots(slots, env);
             self.quorum_loss.recreate_lost_slots(slots, env, &self.slot_counter.slots_missing_here);
             for warning in env.context.losses.take_due_warnings(env.context.index, now) {

@@ -116,6 +116,9 @@ pub(crate) struct Counters {
     /// Also counts undecodable changes and snapshot chunks, which close no link.
     pub(crate) links_closed_for_peer_fault: u64,
     pub(crate) slots_led: u64,
+    /// Elections won here after a slot's leader had failed, and after it had resigned.
+    pub(crate) failover_elections: u64,
+    pub(crate) transfer_elections: u64,
     /// How many times a slot has lost acknowledged writes, or may have.
     pub(crate) slots_with_data_loss: u64,
     /// Slots of a cache that were recreated empty here.
@@ -229,6 +232,15 @@ pub struct SharedCounters {
     /// Slots of a cache that were recreated empty here. They are not in `slots_lost`.
     #[doc(hidden)]
     pub cache_slots_recreated: Gauge,
+    /// Elections won here after a slot's leader had failed.
+    #[doc(hidden)]
+    pub failover_elections: Gauge,
+    /// Elections won here in a leader transfer.
+    #[doc(hidden)]
+    pub transfer_elections: Gauge,
+    /// How long the slowest follower of a slot led here has not acknowledged a change.
+    #[doc(hidden)]
+    pub replication_lag_micros: Gauge,
     /// Snapshots sent so far.
     pub snapshots: Gauge,
     /// Bytes of snapshots sent so far.
@@ -411,6 +423,8 @@ impl SharedCounters {
         self.hits.set(counters.key_hits_and_misses.hits);
         self.misses.set(counters.key_hits_and_misses.misses);
         self.evicted.set(counters.evicted_keys);
+        self.failover_elections.set(counters.failover_elections);
+        self.transfer_elections.set(counters.transfer_elections);
         let first_database = counters.entry_and_byte_totals.led_in_first_database();
         self.first_database_entries.set(first_database.entries as u64);
         self.first_database_bytes.set(first_database.bytes as u64);

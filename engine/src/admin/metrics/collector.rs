@@ -63,6 +63,7 @@ impl NodeCollector {
         add_connection_metrics(shards, &status, &mut out);
         add_shard_metrics(shards, &mut out);
         add_slot_metrics(shards, &mut out);
+        add_replication_metrics(shards, &mut out);
         add_wal_metrics(shards, &mut out);
         add_database_metrics(&status, shards, &mut out);
         add_script_metrics(shards, &mut out);
@@ -112,6 +113,9 @@ fn add_member_metrics(members: &[DetailedMember], out: &mut Families) {
     let help = "Members of the cluster as this node sees them, itself included.";
     out.gauge("piccolo_cluster_members", help)
         .set_by("state", MemberState::ALL.map(|state| count(state, |_| true)));
+    let dead = members.iter().filter(|it| it.status.state == MemberState::Dead);
+    out.gauge("piccolo_cluster_dead_member", "1 for each dead member that no join has replaced.")
+        .set_by("member", dead.filter(|it| !it.details.replaced).map(|it| (&it.status.name, 1)));
     let absent = [MemberState::Dead, MemberState::Stopped];
     out.gauge("piccolo_cluster_retired_members", "Members that have retired.")
         .set_by("state", absent.map(|state| count(state, |it| it.retired)));
@@ -357,6 +361,18 @@ fn add_slot_metrics(shards: &[SharedCounters], out: &mut Families) {
         .set(sum(shards, |it| &it.snapshots));
     out.counter("piccolo_migration_bytes_total", "Bytes of snapshots sent to other nodes.")
         .set(sum(shards, |it| &it.snapshot_bytes));
+}
+
+fn add_replication_metrics(shards: &[SharedCounters], out: &mut Families) {
+    out.counter(
+        "piccolo_elections_total",
+        "Elections for a slot that this node has won, by cause.",
+    )
+    .with_sample(&[("cause", "failover")], sum(shards, |it| &it.failover_elections) as f64)
+    .with_sample(&[("cause", "transfer")], sum(shards, |it| &it.transfer_elections) as f64);
+    let lag = shards.iter().map(|shard| shard.replication_lag_micros.get()).max().unwrap_or(0);
+    let help = "How long the slowest follower of a slot led here has not acknowledged a change.";
+    out.gauge("piccolo_replication_lag_seconds", help).set_f64(lag as f64 / MICROS_PER_SECOND);
 }
 
 /// Every command's protocol and name label, with the number that indexes its counters.

@@ -201,6 +201,7 @@ impl<O: Observer> Replicas<O> {
                 }
             }
             Effect::Leads => {
+                self.count_election(&mut env.context, slot);
                 self.restore_locks(&env.context, slot_index);
                 self.obey_marker(&mut env.context, slot);
                 if let Some(disk) = &mut self.feed.disk {
@@ -232,6 +233,18 @@ impl<O: Observer> Replicas<O> {
             Effect::Drop => self.drop_replica(&mut env.context, slot_index),
         }
         Ok(())
+    }
+
+    /// Counts the election that has just been won, unless the slot is new to the cluster.
+    fn count_election(&self, context: &mut Context, slot: Slot) {
+        let route = self.routes.get(slot);
+        let Some(group) = self.group(slot).filter(|group| group.era() == route.era) else { return };
+        // A new leader knows only the version of a leader that has resigned in its favor.
+        if group.acked_versions().any(|(_, acked)| acked > Version::ZERO) {
+            context.counters.transfer_elections += 1;
+        } else if route.leader.is_some() {
+            context.counters.failover_elections += 1;
+        }
     }
 
     /// Sends a message of the replica of `slot`. Withholds a record from a node that cannot decode

@@ -41,10 +41,17 @@ fn fail_over([early, late]: [NodeId; 2], ticks_apart: u32, is_c_behind: bool) ->
         cluster.advance_clock(TICK_INTERVAL);
         cluster.run_round();
         if let Some(leader) = [B, C].into_iter().find(|node| cluster.group(*node).is_leader()) {
+            assert_eq!(elections(&mut cluster, leader), (1, 0));
             return (tick - ticks_apart, cluster.group(leader).term().0 - term.0);
         }
     }
     panic!("no leader is elected");
+}
+
+/// The failovers and the transfers that `node` has counted.
+fn elections(cluster: &mut Cluster, node: NodeId) -> (u64, u64) {
+    let counters = &cluster.shard(node).env.context.counters;
+    (counters.failover_elections, counters.transfer_elections)
 }
 
 fn assert_prompt_failovers(is_c_behind: bool) {
@@ -67,4 +74,29 @@ fn simultaneous_campaigns_do_not_split_the_votes() {
 #[ignore = "needs more time than `cargo test` has"]
 fn the_only_voter_that_can_win_does_not_wait_for_its_backoff() {
     assert_prompt_failovers(true);
+}
+
+#[test]
+fn a_transfer_is_no_failover_and_a_new_slot_has_no_election() {
+    let mut cluster = Cluster::new();
+    cluster.transfer(A, B);
+    assert_eq!([A, B].map(|node| elections(&mut cluster, node)), [(0, 0), (0, 1)]);
+}
+
+#[test]
+fn the_lag_of_a_follower_grows_until_it_acknowledges() {
+    let lag_after = |cluster: &mut Cluster, ticks| {
+        (0..ticks).for_each(|_| cluster.wait(TICK_INTERVAL));
+        cluster.shard(A).env.context.own_shared_counters().replication_lag_micros.get()
+    };
+    let mut cluster = Cluster::new();
+    cluster.add_learner(C, 2);
+    cluster.step(A, Step::Promote(C));
+    assert_eq!(lag_after(&mut cluster, 8), 0);
+    cluster.pause(requests(A, C));
+    cluster.act(A, |group, _, out| group.append(Records::new(), &mut |_| None, out));
+    let lag = lag_after(&mut cluster, 12);
+    assert!((200_000..=600_000).contains(&lag), "{lag}");
+    cluster.resume(requests(A, C));
+    assert_eq!(lag_after(&mut cluster, 8), 0);
 }
