@@ -30,21 +30,28 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "Prometheus cannot scrape any node: all are down or unreachable"
+              runbook_url: docs/operations/alerts.md#piccolosilent
       - eval_time: 7m
         alertname: CerializerDown
         exp_alerts:
           - exp_labels: {severity: critical, job: cerializer, instance: "127.0.0.1:8080"}
             exp_annotations:
               summary: "The REST gateway 127.0.0.1:8080 does not answer: start it again"
+              node: "127.0.0.1:8080"
+              runbook_url: docs/operations/alerts.md#cerializerdown
       - eval_time: 11m
         alertname: PiccoloUnseen
         exp_alerts:
           - exp_labels: {severity: warning, job: piccolo, instance: a}
             exp_annotations:
               summary: "a does not answer Prometheus: see `piccolo status`"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolounseen
           - exp_labels: {severity: warning, job: piccolo, instance: b}
             exp_annotations:
               summary: "b does not answer Prometheus: see `piccolo status`"
+              node: b
+              runbook_url: docs/operations/alerts.md#piccolounseen
 
   # Writes keep failing in one cluster, and fail once in another.
   - interval: 1m
@@ -60,12 +67,16 @@ tests:
           - exp_labels: {severity: critical, job: lasting}
             exp_annotations:
               summary: "Writes fail with OOM: see `piccolo status`"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolooutofmemory
       - eval_time: 5m
         alertname: PiccoloReadOnly
         exp_alerts:
           - exp_labels: {severity: critical, job: lasting}
             exp_annotations:
               summary: "Writes fail for lack of a second replica: start or add a node"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccoloreadonly
 
   # Lasting faults fire. A failover and a WAL replay do not.
   - interval: 1m
@@ -88,24 +99,32 @@ tests:
           - exp_labels: {severity: critical, job: lasting}
             exp_annotations:
               summary: "Nodes through which reads fail: 1. See `piccolo status` at each node"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolodown
       - eval_time: 16m
         alertname: PiccoloDegraded
         exp_alerts:
           - exp_labels: {severity: warning, job: lasting}
             exp_annotations:
               summary: "The cluster has had a fault for 15 minutes: `piccolo status` names it"
+              reported_by: a
+              runbook_url: docs/operations/alerts.md#piccolodegraded
       - eval_time: 5m
         alertname: PiccoloLinkDown
         exp_alerts:
           - exp_labels: {severity: warning, job: lasting}
             exp_annotations:
               summary: "A link between running nodes has failed: `piccolo status` names it"
+              reported_by: a
+              runbook_url: docs/operations/alerts.md#piccololinkdown
       - eval_time: 12m
         alertname: PiccoloMovesStalled
         exp_alerts:
           - exp_labels: {severity: warning, job: lasting}
             exp_annotations:
               summary: "A repair or rebalancing makes no progress: see `piccolo status`"
+              reported_by: a
+              runbook_url: docs/operations/alerts.md#piccolomovesstalled
 
   # No target was ever discovered, and there is no gateway.
   - interval: 1m
@@ -117,6 +136,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "Prometheus cannot scrape any node: all are down or unreachable"
+              runbook_url: docs/operations/alerts.md#piccolosilent
       - {eval_time: 10m, alertname: CerializerDown}
 
   # Node a refuses writes when it is full. Nodes b and c are caches of a million keys: b evicts 10
@@ -145,12 +165,16 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "a is low on memory: add a node, or raise --max-memory"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccoloalmostfull
       - eval_time: 40m
         alertname: PiccoloCacheTooSmall
         exp_alerts:
           - exp_labels: {severity: warning, instance: c}
             exp_annotations:
               summary: "c evicts keys within 10 minutes: raise --max-memory"
+              node: c
+              runbook_url: docs/operations/alerts.md#piccolocachetoosmall
   - interval: 1m
     input_series:
       - {series: 'piccolo_log_state{instance="a"}', values: 0x9}
@@ -162,10 +186,14 @@ tests:
           - exp_labels: {severity: critical, instance: b}
             exp_annotations:
               summary: "b has a slow, full or failing disk: see `piccolo status`"
+              node: b
+              runbook_url: docs/operations/alerts.md#piccolodisktrouble
   - interval: 1m
     input_series:
       - {series: 'piccolo_cluster_wrong_clocks{job="piccolo", instance="a"}', values: 0x2 1x6}
       - {series: 'piccolo_cluster_wrong_clocks{job="piccolo", instance="b"}', values: 0x2 1x6}
+      - series: piccolo_clock_offset_seconds{job="piccolo", instance="b"}
+        values: 0x2 -9x6
     alert_rule_test:
       - {eval_time: 2m, alertname: PiccoloClockWrong}
       - eval_time: 5m
@@ -174,10 +202,16 @@ tests:
           - exp_labels: {severity: warning, job: piccolo}
             exp_annotations:
               summary: "Wrong clocks: 1. `piccolo status` names the nodes"
+              node: b
+              runbook_url: docs/operations/alerts.md#piccoloclockwrong
   - interval: 1m
     input_series:
       - {series: 'piccolo_cluster_differing_settings{job="piccolo", instance="a"}', values: 2x70}
       - {series: 'piccolo_cluster_versions{job="piccolo", instance="a"}', values: 2x370}
+      - series: piccolo_build_info{job="piccolo", instance="a", version="0.7.0"}
+        values: 1x370
+      - series: piccolo_build_info{job="piccolo", instance="b", version="0.6.0"}
+        values: 1x370
     alert_rule_test:
       - {eval_time: 30m, alertname: PiccoloSettingsDiffer}
       - {eval_time: 2h, alertname: PiccoloVersionsDiffer}
@@ -187,12 +221,16 @@ tests:
           - exp_labels: {severity: warning, job: piccolo}
             exp_annotations:
               summary: "Settings differ between nodes. `piccolo status` names them"
+              reported_by: a
+              runbook_url: docs/operations/alerts.md#piccolosettingsdiffer
       - eval_time: 365m
         alertname: PiccoloVersionsDiffer
         exp_alerts:
           - exp_labels: {severity: warning, job: piccolo}
             exp_annotations:
               summary: "Nodes run 2 versions: finish the upgrade"
+              node: a (0.7.0), b (0.6.0)
+              runbook_url: docs/operations/alerts.md#piccoloversionsdiffer
 
   # b is dead from the third minute on, and stays a target since it is a discovery URL. From minute
   # 20 on Prometheus cannot reach c either, which the cluster counts as alive.
@@ -207,6 +245,10 @@ tests:
         values: 0x2 1x27
       - series: piccolo_cluster_members{job="piccolo", instance="c", state="dead"}
         values: 0x2 1x16 stale
+      - series: piccolo_cluster_dead_member{job="piccolo", instance="a", member="b"}
+        values: _x3 1x26
+      - series: piccolo_cluster_dead_member{job="piccolo", instance="c", member="b"}
+        values: _x3 1x15
     alert_rule_test:
       - {eval_time: 2m, alertname: PiccoloNodeDead}
       - eval_time: 15m
@@ -215,6 +257,8 @@ tests:
           - exp_labels: {severity: warning, job: piccolo}
             exp_annotations:
               summary: "Dead nodes: 1. Start them again, or add nodes in their place"
+              node: b
+              runbook_url: docs/operations/alerts.md#piccolonodedead
       - {eval_time: 15m, alertname: PiccoloUnseen}
       - eval_time: 28m
         alertname: PiccoloUnseen
@@ -222,9 +266,13 @@ tests:
           - exp_labels: {severity: warning, job: piccolo, instance: b}
             exp_annotations:
               summary: "b does not answer Prometheus: see `piccolo status`"
+              node: b
+              runbook_url: docs/operations/alerts.md#piccolounseen
           - exp_labels: {severity: warning, job: piccolo, instance: c}
             exp_annotations:
               summary: "c does not answer Prometheus: see `piccolo status`"
+              node: c
+              runbook_url: docs/operations/alerts.md#piccolounseen
 
   # Two members are dead. A join replaces one in the fifth minute, and the other in the tenth.
   - interval: 1m
@@ -234,6 +282,8 @@ tests:
         values: 0x4 1x4 2x5
       - series: piccolo_cluster_replaced_members{job="piccolo", instance="a", state="stopped"}
         values: 1x15
+      - series: piccolo_cluster_dead_member{job="piccolo", instance="a", member="c"}
+        values: 1x9
     alert_rule_test:
       - eval_time: 8m
         alertname: PiccoloNodeDead
@@ -241,6 +291,8 @@ tests:
           - exp_labels: {severity: warning, job: piccolo}
             exp_annotations:
               summary: "Dead nodes: 1. Start them again, or add nodes in their place"
+              node: c
+              runbook_url: docs/operations/alerts.md#piccolonodedead
       - {eval_time: 12m, alertname: PiccoloNodeDead}
 
   # Database 16 has no room left on a node that evicts, 17 has half of it, 18 has no limit.
@@ -260,6 +312,8 @@ tests:
           - exp_labels: {severity: warning, instance: a, database: "16"}
             exp_annotations:
               summary: "Database 16 is almost full: raise --max-memory"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolodatabasealmostfull
 
   # a fails commands all the time and is slow; b fails a few in one failover and is fast.
   - interval: 1m
@@ -284,12 +338,16 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "Clients of a get CLUSTERDOWN or UNKNOWN: see its log"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolocommandsunserved
       - eval_time: 15m
         alertname: PiccoloSlow
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "The p99 latency at a is above 100 ms: see SLOWLOG GET"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccoloslow
 
   # Losses before the first scrape: a has just started, b is found an hour after its start. c has
   # lost nothing.
@@ -308,9 +366,13 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "a lost acknowledged writes, or may have: see its log"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolokeyslost
           - exp_labels: {severity: critical, instance: b}
             exp_annotations:
               summary: "b lost acknowledged writes, or may have: see its log"
+              node: b
+              runbook_url: docs/operations/alerts.md#piccolokeyslost
       - {eval_time: 12m, alertname: PiccoloKeysLost}
 
   # In minute 30 both restart between two scrapes: a loses as many slots as before its restart, and
@@ -329,6 +391,8 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "a lost acknowledged writes, or may have: see its log"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolokeyslost
       - {eval_time: 42m, alertname: PiccoloKeysLost}
 
   # Neither is scraped from minute 20 to 40. Meanwhile a loses slots; the losses of b are old.
@@ -345,6 +409,8 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "a lost acknowledged writes, or may have: see its log"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolokeyslost
       - {eval_time: 52m, alertname: PiccoloKeysLost}
 
   # a loses slots in minute 20, and restarts two minutes later.
@@ -360,6 +426,8 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "a lost acknowledged writes, or may have: see its log"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolokeyslost
       - {eval_time: 32m, alertname: PiccoloKeysLost}
 
   # Two nodes recreate the slots of a third in minute 5, which makes one warning.
@@ -375,6 +443,8 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "The cache has lost the keys of a failed node: see `piccolo status`"
+              reported_by: a, b
+              runbook_url: docs/operations/alerts.md#piccolocacheslotsrecreated
       - {eval_time: 16m, alertname: PiccoloCacheSlotsRecreated}
 
   # A rate misses what was counted before the first sample, but not a failure that lasts.
@@ -388,6 +458,8 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "Clients of a get CLUSTERDOWN or UNKNOWN: see its log"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolocommandsunserved
 
   # The certificate of a has 14 days left in minute 30. Node b has no TLS.
   - interval: 1m
@@ -404,6 +476,8 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "The certificate of a expires within 14 days: renew it"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolocertificateexpiring
       - {eval_time: 55m, alertname: PiccoloCertificateExpiring}
       - {eval_time: 12m, alertname: PiccoloCertificateUnusable}
       - eval_time: 20m
@@ -412,6 +486,8 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: "a cannot load its new TLS files: see its log"
+              node: a
+              runbook_url: docs/operations/alerts.md#piccolocertificateunusable
   - interval: 1m
     input_series:
       - {series: 'piccolo_gossip_refused_nodes{job="piccolo", instance="a"}', values: 0 1 0 1x6}
@@ -423,3 +499,5 @@ tests:
           - exp_labels: {severity: warning, job: piccolo}
             exp_annotations:
               summary: "A node is refused because of its data directory: see `piccolo status`"
+              reported_by: a
+              runbook_url: docs/operations/alerts.md#piccolonoderefused

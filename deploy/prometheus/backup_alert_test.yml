@@ -18,6 +18,7 @@ tests:
           - exp_labels: {severity: warning, job: x}
             exp_annotations:
               summary: "The last backup is older than 26 hours: run `piccolo backup`"
+              runbook_url: docs/operations/alerts.md#piccolobackupold
       - {eval_time: 31h, alertname: PiccoloBackupOld}
 
   # The recorder of job x is down from hour 2 to hour 4. That of job y was retired long ago.
@@ -37,6 +38,7 @@ tests:
             exp_annotations:
               summary: >-
                 Recent changes are not recorded: see the log of `piccolo backup --follow`
+              runbook_url: docs/operations/alerts.md#piccolorecordingbehind
       - {eval_time: 4h, alertname: PiccoloRecordingBehind}
       - eval_time: 4h
         alertname: PiccoloRecordingGaps
@@ -45,6 +47,7 @@ tests:
             exp_annotations:
               summary: >-
                 Over a minute of the last hour cannot be restored: see `piccolo restore --list`
+              runbook_url: docs/operations/alerts.md#piccolorecordinggaps
       - {eval_time: 5h, alertname: PiccoloRecordingGaps}
 
   # The cluster loses its data in hour 2, and with it the recorder's user.
@@ -60,3 +63,4 @@ tests:
             exp_annotations:
               summary: >-
                 Recent changes are not recorded: see the log of `piccolo backup --follow`
+              runbook_url: docs/operations/alerts.md#piccolorecordingbehind

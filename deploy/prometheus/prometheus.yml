@@ -4,6 +4,8 @@
 global:
   # Nodes publish their counters every 50 ms. A scrape takes a millisecond and blocks no shard.
   scrape_interval: 15s
+  # The alerts link to their remedies in this copy of Piccolo's folder docs.
+  # external_labels: {piccolo_manual: "https://git.example/piccolo/docs"}
 
 rule_files:
   - alerts.yml

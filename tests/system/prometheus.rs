@@ -120,13 +120,14 @@ fn the_alerts_and_recording_rules_pass_their_tests() {
 }
 
 #[test]
-fn every_alert_has_a_severity_and_a_line_in_the_guide() {
+fn every_alert_has_a_severity_and_links_to_its_remedy() {
     let rules = include_str!("../../deploy/prometheus/alerts.yml");
-    let guide = include_str!("../../docs/operations/operating.md");
+    let guide = include_str!("../../docs/operations/alerts.md");
     for rule in rules.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
         assert!(rule.contains("severity: "), "{name} has no severity");
-        assert!(guide.contains(&format!("| `{name}` |")), "operating.md lacks {name}");
+        assert!(guide.contains(&format!("\n## {name}\n")), "alerts.md lacks {name}");
+        assert!(rule.contains(&format!("alerts.md#{}\n", name.to_lowercase())), "{name}");
     }
 }
 

@@ -1,14 +1,17 @@
 //! The queries of the Grafana dashboards, and the recording rules, on a loaded cluster.
 
 use std::fs;
+use std::ops::RangeInclusive;
 use std::process::Command;
 
 use serde_json::Value;
 
 use super::{Prometheus, shipped};
+use crate::harness::cluster::SETTLE_TIMEOUT;
 use crate::harness::process::folder;
-use crate::harness::{Admin, Cluster, HANG_TIMEOUT, ports, rest, until};
+use crate::harness::{Admin, Cluster, HANG_TIMEOUT, Node, ports, rest, until};
 
+const CLUSTER_DASHBOARD: &str = include_str!("../../../deploy/grafana/dashboards/cluster.json");
 const RULES: &str = include_str!("../../../deploy/prometheus/recording.yml");
 
 #[test]
@@ -40,6 +43,49 @@ fn every_dashboard_query_and_recording_rule_has_an_answer() {
         assert!(include_str!("../../../docs/operations/monitoring.md").contains(name), "{name}");
     }
     assert!(query_count >= 90 && recorded_names().count() >= 12, "{query_count} queries");
+}
+
+#[test]
+#[ignore = "needs prometheus"]
+fn the_first_row_tells_a_join_a_crash_and_an_outage_apart() {
+    let mut cluster = Cluster::start("first-row", 3, &[]);
+    let prometheus =
+        Prometheus::start(cluster.nodes.iter().map(|node| node.admin.0), &cluster.folder, None);
+    let dashboard: Value = serde_json::from_str(CLUSTER_DASHBOARD).unwrap();
+    let shows = |expected: &[(&str, RangeInclusive<u32>)]| {
+        for (title, range) in expected {
+            let panel = items(&dashboard["panels"]).find(|it| it["title"] == *title).expect(title);
+            assert_eq!(panel["gridPos"]["y"], 0);
+            let query = expand(&panel["targets"][0]["expr"], &[("$job".into(), "piccolo".into())]);
+            until(SETTLE_TIMEOUT, title, || {
+                let answer = prometheus.query(&query);
+                let value = answer["data"]["result"][0]["value"][1].as_str();
+                let value = value.and_then(|text| text.parse().ok());
+                value.filter(|it| range.contains(it)).ok_or_else(|| answer.to_string())
+            });
+        }
+    };
+    let (none, some) = (|| 0..=0, || 1..=u32::MAX);
+    let healthy = [("Health", none()), ("Unavailable slots", none()), ("Dead nodes", none())];
+    shows(&healthy);
+    shows(&[("Nodes up", 3..=3), ("Rebalancing", none()), ("Recent failovers", none())]);
+    shows(&[("Slots short of replicas", none()), ("Replication lag", none())]);
+
+    cluster.nodes[2].kill();
+    shows(&[("Dead nodes", 1..=1), ("Health", 1..=1), ("Unavailable slots", none())]);
+    shows(&[("Slots short of replicas", 16384..=16384), ("Recent failovers", some())]);
+    cluster.nodes[2].start();
+    shows(&healthy);
+    shows(&[("Slots short of replicas", none()), ("Rebalancing", none())]);
+
+    cluster.add(&[]);
+    shows(&[("Nodes up", 4..=4), ("Rebalancing", none())]);
+    shows(&healthy);
+
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    shows(&[("Health", 2..=2), ("Unavailable slots", 16384..=16384), ("Nodes up", 1..=1)]);
+    cluster.nodes[0].kill();
+    shows(&[("Health", 3..=3), ("Unavailable slots", 16384..=16384), ("Nodes up", none())]);
 }
 
 fn recorded_names() -> impl Iterator<Item = &'static str> {
