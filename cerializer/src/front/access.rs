@@ -54,7 +54,7 @@ impl AccessPolicy {
             }
             Some(_) if self.has_read_token(request) => {
                 let detail = "this token allows only GET and HEAD";
-                if request.method().is_safe() {
+                if request.method().is_safe() || is_upstash_subscription(request) {
                     Ok(None)
                 } else {
                     Err(Problem::new(Kind::Forbidden, detail))
@@ -158,6 +158,14 @@ impl AccessPolicy {
 pub(super) fn offer_basic(reply: &mut Reply) {
     let challenge = HeaderValue::from_static(r#"Basic realm="Piccolo", charset="UTF-8""#);
     reply.headers_mut().append(WWW_AUTHENTICATE, challenge);
+}
+
+/// It only reads, although its method is POST.
+fn is_upstash_subscription<B>(request: &Request<B>) -> bool {
+    matches!(
+        Resource::of(request.uri().path()),
+        Resource::UpstashChannels | Resource::UpstashPatterns
+    )
 }
 
 fn is_event_stream<B>(request: &Request<B>) -> bool {

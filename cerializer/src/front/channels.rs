@@ -10,16 +10,18 @@ pub(super) mod connection;
 mod subscriber;
 mod subscriptions;
 
-use hyper::{Request, StatusCode};
+use std::time::Duration;
+
+use hyper::{Request, StatusCode, Uri};
 
 use super::body::Inbound;
 use super::errors::problem_from_pubsub_error;
 use super::event_stream;
 use super::service::Service;
-use crate::http::channel::{self, MESSAGE_BYTES_MAX, SubscribeQuery};
+use crate::http::channel::{self, Format, MESSAGE_BYTES_MAX, SubscribeQuery};
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
-use crate::http::{envelope, query};
+use crate::http::{envelope, query, upstash};
 use crate::key::Key;
 use crate::resp::{self, Commands, Token};
 use subscriber::Subscriber;
@@ -53,14 +55,29 @@ impl Service {
         let duration = event_stream::parse_duration(duration.as_deref())?;
         let started = async {
             self.check_event_stream_limit()?;
-            Subscriber::start(&self.channels, topics).await
+            Subscriber::start(&self.channels, topics, Format::Json).await
         };
         let subscriber = match started.await {
             Ok(subscriber) => subscriber,
             Err(problem) => return event_stream::refuse(request, problem),
         };
+        Ok(self.stream_messages(subscriber, duration))
+    }
+
+    /// `POST /subscribe/NAME` and `POST /psubscribe/PATTERN`. Upstash's libraries never reconnect,
+    /// so every refusal has an error status.
+    pub(super) async fn subscribe_as_upstash(&self, uri: &Uri) -> Result<Reply, Problem> {
+        let topics = upstash::events::topics_in_path(uri.path())?;
+        let [duration] = query::parse(uri.query(), ["for"])?;
+        let duration = event_stream::parse_duration(duration.as_deref())?;
+        self.check_event_stream_limit()?;
+        let subscriber = Subscriber::start(&self.channels, topics, Format::Upstash).await?;
+        Ok(self.stream_messages(subscriber, duration))
+    }
+
+    fn stream_messages(&self, subscriber: Subscriber, duration: Duration) -> Reply {
         let (client, reply) = event_stream::open();
         tokio::task::spawn_local(subscriber.run(duration, self.keepalive_interval(), client));
-        Ok(reply)
+        reply
     }
 }

@@ -102,10 +102,12 @@ impl Service {
         Ok(whole(StatusCode::OK, "application/json", with_permit(json(&page), permit)))
     }
 
-    /// `GET /v1/cluster/members`, from the cached topology. Fails unless the cluster is ready.
-    pub(super) fn members(&self, query: Option<&str>) -> Result<Reply, Problem> {
+    /// `GET /v1/cluster/members`. Fails unless the cluster is ready.
+    pub(super) async fn members(&self, query: Option<&str>) -> Result<Reply, Problem> {
         let [] = query::parse(query, [])?;
-        if !self.shared.own_cluster.is_ready() {
+        let cluster = &self.shared.own_cluster;
+        cluster.refresh_topology_on_request().await;
+        if !cluster.is_ready() {
             return Err(Problem::new(Kind::NoNode, "no node answers: check --nodes and the log"));
         }
         let member = |(node, slots): (piccolo_schema::kv::Node, usize)| MemberJson {
@@ -118,7 +120,7 @@ impl Service {
             slots,
         };
         let members =
-            MemberListJson { members: self.cluster.members().into_iter().map(member).collect() };
+            MemberListJson { members: cluster.members().into_iter().map(member).collect() };
         Ok(whole(StatusCode::OK, "application/json", json(&members)))
     }
 }

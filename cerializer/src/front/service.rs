@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Body as _;
-use hyper::{Method, Request, StatusCode, Uri};
+use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
+use piccolo_http::gzip;
 
 use super::access::{AccessPolicy, offer_basic};
 use super::activity::Connections;
@@ -167,7 +168,10 @@ impl Service {
         };
         let mut reply = match result {
             Ok(reply) => reply,
-            Err(problem) if resource.takes_commands() => problem.with_error().reply(),
+            // Upstash's libraries show only `error`, also for a path that is missing here.
+            Err(problem) if resource.takes_commands() || problem.kind == Kind::NoSuchPath => {
+                problem.with_error().reply()
+            }
             Err(problem) => problem.reply(),
         };
         if offers_basic && reply.status() == StatusCode::UNAUTHORIZED {
@@ -188,7 +192,7 @@ impl Service {
         if cors::is_preflight(request) {
             return self.shared.access.origins.check(request).map(|()| Admitted::Preflight);
         }
-        if matches!(resource, Resource::Route(route) if route.is_open(request.method())) {
+        if resource.is_open(request.method()) {
             return Ok(Admitted::AsGateway);
         }
         Ok(self.shared.access.authorize(request)?.map_or(Admitted::AsGateway, Admitted::AsUser))
@@ -207,6 +211,10 @@ impl Service {
                 None if resource == Resource::Document => {
                     Box::pin(self.dispatch_document(request)).await
                 }
+                None if resource == Resource::ShortOpenApi => match *request.method() {
+                    Method::GET | Method::HEAD => Ok(openapi::short_document()),
+                    _ => Err(Problem::method_not_allowed(resource.allow())),
+                },
                 None => Box::pin(self.dispatch_channels(resource, request)).await,
             };
         };
@@ -230,7 +238,9 @@ impl Service {
             (Route::Discovery, Method::GET | Method::HEAD) => {
                 Ok(prometheus_discovery_reply(&request))
             }
-            (route, Method::GET | Method::HEAD) => self.dispatch_get(route, request.uri()).await,
+            (route, Method::GET | Method::HEAD) => {
+                self.dispatch_get(route, request.uri(), request.headers()).await
+            }
             (route, _) => Err(Problem::method_not_allowed(route.allow())),
         }
     }
@@ -244,6 +254,9 @@ impl Service {
         match (resource, request.method()) {
             (Resource::Channel, &Method::POST) => self.publish(request).await,
             (Resource::Channels, &Method::GET | &Method::HEAD) => self.subscribe(&request).await,
+            (Resource::UpstashChannels | Resource::UpstashPatterns, &Method::POST) => {
+                self.subscribe_as_upstash(request.uri()).await
+            }
             _ => Err(Problem::method_not_allowed(resource.allow())),
         }
     }
@@ -265,11 +278,16 @@ impl Service {
     }
 
     /// Handles GET and HEAD of the read-only routes.
-    async fn dispatch_get(&self, route: Route, uri: &Uri) -> Result<Reply, Problem> {
+    async fn dispatch_get(
+        &self,
+        route: Route,
+        uri: &Uri,
+        headers: &HeaderMap,
+    ) -> Result<Reply, Problem> {
         match route {
             Route::Keys => self.keys(uri).await,
-            Route::Members => self.members(uri.query()),
-            Route::Metrics => Box::pin(self.metrics()).await,
+            Route::Members => Box::pin(self.members(uri.query())).await,
+            Route::Metrics => Box::pin(self.metrics(headers)).await,
             Route::Live => Ok(whole(StatusCode::OK, "application/json", "{\"live\":true}\n")),
             Route::OpenApi => Ok(openapi::document()),
             Route::Docs | Route::Root => Ok(openapi::page()),
@@ -285,7 +303,7 @@ impl Service {
     }
 
     /// `GET /metrics`. They describe the requests of all users, so a user needs `INFO` for them.
-    async fn metrics(&self) -> Result<Reply, Problem> {
+    async fn metrics(&self, headers: &HeaderMap) -> Result<Reply, Problem> {
         if self.cluster.connector.session.is_some() {
             let (info, mut reservation) =
                 (Commands::of(&["INFO", "server"]), self.admission.empty_memory_reservation());
@@ -302,7 +320,9 @@ impl Service {
             services.iter().map(|service| service.cluster.connections()).sum(),
         );
         let text = metrics.text(own_cluster, connections.count());
-        Ok(whole(StatusCode::OK, "text/plain; version=0.0.4", text))
+        Ok(gzip::respond(headers, text, |body| {
+            whole(StatusCode::OK, "text/plain; version=0.0.4", body)
+        }))
     }
 
     /// Reads the whole body into memory, which counts against the JSON budget until it is freed.

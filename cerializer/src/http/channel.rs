@@ -6,9 +6,10 @@ use piccolo_client::pubsub::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, Topic};
 use serde::Serialize;
 
 use super::envelope::{self, Text};
-use super::event::Reset;
+use super::event::{self, Reset};
 use super::problem::Problem;
 use super::query::{self, BadQuery};
+use super::upstash::events;
 use super::{percent, resource};
 
 /// Maximum length of a message that is published or delivered over HTTP. As for an envelope, its
@@ -16,13 +17,60 @@ use super::{percent, resource};
 pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum channels and patterns of one event stream.
-const TOPICS_MAX: usize = 64;
+pub(super) const TOPICS_MAX: usize = 64;
 
 /// The first event: every later message follows.
-pub(crate) const READY_EVENT: &[u8] = b"event: ready\ndata: {}\n\n";
+const READY_EVENT: &[u8] = b"event: ready\ndata: {}\n\n";
 
 /// An empty server-sent event comment, which keeps a silent connection alive.
 pub(crate) const KEEPALIVE: &[u8] = b":\n\n";
+
+/// How the events of a subscription are written.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Format {
+    /// Named events with JSON, at `/v1/channels`.
+    Json,
+    /// Lines such as `message,CHANNEL,TEXT`, for Upstash's libraries.
+    Upstash,
+}
+
+impl Format {
+    pub(crate) const ALL: [Self; 2] = [Self::Json, Self::Upstash];
+
+    /// The first events: every later message follows.
+    pub(crate) fn ready<'a>(self, topics: impl Iterator<Item = &'a Topic>) -> Vec<u8> {
+        match self {
+            Self::Json => READY_EVENT.to_vec(),
+            Self::Upstash => events::confirmations(topics),
+        }
+    }
+
+    pub(crate) fn message(self, pattern: Option<&[u8]>, channel: &[u8], payload: &[u8]) -> Vec<u8> {
+        match self {
+            Self::Json => message_event(pattern, channel, payload),
+            Self::Upstash => events::message(pattern, channel, payload),
+        }
+    }
+
+    pub(crate) fn reset(self, reset: Reset) -> Vec<u8> {
+        match self {
+            Self::Json => reset_event(reset),
+            Self::Upstash => {
+                events::error(b"", &format!("messages may have been missed: {}", reset.label()))
+            }
+        }
+    }
+
+    /// The last event.
+    pub(crate) fn problem(self, problem: &Problem) -> Vec<u8> {
+        match self {
+            Self::Json => event::problem(problem),
+            Self::Upstash => {
+                events::error(b"", &format!("the subscription has ended: {}", problem.detail))
+            }
+        }
+    }
+}
 
 /// The query of `GET /v1/channels`.
 #[derive(Debug, Default)]
@@ -69,7 +117,7 @@ pub(crate) fn name_in_path(path: &str) -> Result<Vec<u8>, Problem> {
 
 /// A `message` event. Its data is one line of JSON, whatever bytes the message holds. A message
 /// above `MESSAGE_BYTES_MAX` is replaced by its length.
-pub(crate) fn message_event(pattern: Option<&[u8]>, channel: &[u8], payload: &[u8]) -> Vec<u8> {
+fn message_event(pattern: Option<&[u8]>, channel: &[u8], payload: &[u8]) -> Vec<u8> {
     let text = (payload.len() <= MESSAGE_BYTES_MAX).then(|| Text::of(payload));
     let content = match &text {
         Some(Text::Plain(message)) => Content::Inline { message, encoding: "utf-8" },
@@ -84,7 +132,7 @@ pub(crate) fn message_event(pattern: Option<&[u8]>, channel: &[u8], payload: &[u
 }
 
 /// A `reset` event: messages may have been missed, and every later message follows.
-pub(crate) fn reset_event(reset: Reset) -> Vec<u8> {
+fn reset_event(reset: Reset) -> Vec<u8> {
     format!("event: reset\ndata: {{\"reason\":\"{}\"}}\n\n", reset.label()).into_bytes()
 }
 
@@ -109,7 +157,7 @@ enum Content<'a> {
 }
 
 /// A copy of a channel name or pattern; a 400 problem unless it has 1 to `bytes_max` bytes.
-fn checked_name(what: &str, name: &[u8], bytes_max: usize) -> Result<Vec<u8>, Problem> {
+pub(super) fn checked_name(what: &str, name: &[u8], bytes_max: usize) -> Result<Vec<u8>, Problem> {
     if (1..=bytes_max).contains(&name.len()) {
         return Ok(name.to_vec());
     }

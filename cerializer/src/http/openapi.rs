@@ -4,6 +4,8 @@
 //! `problems`. This module adds their response schemas, the statuses common to all requests, and
 //! the HEAD operations.
 
+mod short;
+
 use std::sync::LazyLock;
 
 use hyper::StatusCode;
@@ -38,6 +40,12 @@ const AUTH_PROBLEM_STATUSES: [u16; 2] = [401, 403];
 pub fn document() -> Reply {
     static SPEC_JSON: LazyLock<Vec<u8>> = LazyLock::new(|| envelope::json(&build_spec()));
     whole(StatusCode::OK, "application/json", SPEC_JSON.as_slice())
+}
+
+/// The response to `/openapi-short.json`, which `/docs` and client generators read.
+pub(crate) fn short_document() -> Reply {
+    static JSON: LazyLock<Vec<u8>> = LazyLock::new(|| envelope::json(&short::of(build_spec())));
+    whole(StatusCode::OK, "application/json", JSON.as_slice())
 }
 
 /// The response to `/docs`: the HTML page that shows the API.
@@ -155,6 +163,9 @@ mod tests {
             Resource::Channels,
             Resource::Channel,
             Resource::Document,
+            Resource::UpstashChannels,
+            Resource::UpstashPatterns,
+            Resource::ShortOpenApi,
         ]);
         let served = served.chain(Resource::COLLECTIONS.map(|(resource, _)| resource));
         assert_eq!(resources.collect::<BTreeSet<_>>(), served.collect());

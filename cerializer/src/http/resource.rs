@@ -1,6 +1,7 @@
 //! All paths that are served. [`Route`] is an exhaustive enum of a released API, so the paths that
 //! it lacks are added here.
 
+use hyper::Method;
 use piccolo_schema::collection::Kind;
 
 use super::route::{Route, split_typed_path};
@@ -28,6 +29,15 @@ pub enum Resource {
     SortedSet,
     /// `/v1/json/{key}`
     Document,
+    /// `/subscribe/{name}`: subscribes to channels, as Upstash's clients do.
+    #[doc(hidden)]
+    UpstashChannels,
+    /// `/psubscribe/{name}`: the same for patterns.
+    #[doc(hidden)]
+    UpstashPatterns,
+    /// `/openapi-short.json`
+    #[doc(hidden)]
+    ShortOpenApi,
 }
 
 impl Resource {
@@ -44,6 +54,9 @@ impl Resource {
         match Route::of(path) {
             Route::None if path == Self::Channels.template() => Self::Channels,
             Route::None if path.starts_with(CHANNEL_PREFIX) => Self::Channel,
+            Route::None if path.starts_with("/subscribe/") => Self::UpstashChannels,
+            Route::None if path.starts_with("/psubscribe/") => Self::UpstashPatterns,
+            Route::None if path == Self::ShortOpenApi.template() => Self::ShortOpenApi,
             Route::None => Self::of_typed_path(path).unwrap_or(Self::Route(Route::None)),
             route => Self::Route(route),
         }
@@ -77,6 +90,9 @@ impl Resource {
             Self::Set => "/v1/set/{key}",
             Self::SortedSet => "/v1/zset/{key}",
             Self::Document => "/v1/json/{key}",
+            Self::UpstashChannels => "/subscribe/{name}",
+            Self::UpstashPatterns => "/psubscribe/{name}",
+            Self::ShortOpenApi => "/openapi-short.json",
         }
     }
 
@@ -84,8 +100,8 @@ impl Resource {
     pub fn allow(self) -> &'static str {
         match self {
             Self::Route(route) => route.allow(),
-            Self::Channels => "GET, HEAD",
-            Self::Channel => "POST",
+            Self::Channels | Self::ShortOpenApi => "GET, HEAD",
+            Self::Channel | Self::UpstashChannels | Self::UpstashPatterns => "POST",
             Self::Hash | Self::List | Self::Set | Self::SortedSet => Route::Kv.allow(),
             Self::Document => "GET, HEAD, PUT, DELETE, PATCH",
         }
@@ -94,6 +110,12 @@ impl Resource {
     /// Whether it belongs to the Upstash-compatible API.
     pub fn takes_commands(self) -> bool {
         matches!(self, Self::Route(route) if route.takes_commands())
+            || matches!(self, Self::UpstashChannels | Self::UpstashPatterns)
+    }
+
+    /// Whether a request needs no token.
+    pub(crate) fn is_open(self, method: &Method) -> bool {
+        self == Self::ShortOpenApi || matches!(self, Self::Route(route) if route.is_open(method))
     }
 
     /// Whether it responds with server-sent events.

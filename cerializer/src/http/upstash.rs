@@ -1,5 +1,6 @@
 //! The Upstash-compatible API: Redis commands as JSON arrays, and their replies as JSON.
 
+pub(crate) mod events;
 mod paths;
 
 use std::borrow::Cow;

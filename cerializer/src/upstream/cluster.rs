@@ -31,6 +31,10 @@ pub const REFRESH: Duration = Duration::from_secs(5);
 /// Delay of the next topology refresh after a failure.
 const TOPOLOGY_RETRY_DELAY: Duration = Duration::from_millis(250);
 
+/// Requests for the members cause at most one refresh in this time, and wait at most the next.
+const REQUESTED_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+const REQUESTED_REFRESH_TIMEOUT: Duration = Duration::from_millis(400);
+
 /// Maximum number of nodes that one request is tried on.
 pub(super) const NODES_TRIED_MAX: usize = 3;
 
@@ -57,6 +61,8 @@ pub struct Cluster {
     stalled_or_unserved_slots: RefCell<BTreeSet<Slot>>,
     /// When the topology was last received; `None` if the last refresh failed.
     topology_refreshed_at_ms: Cell<Option<u64>>,
+    /// When a client last caused a refresh.
+    refresh_requested_at_ms: Cell<Option<u64>>,
 }
 
 /// What the clusters of all credentials have in common. Only the gateway's own fetches topologies.
@@ -121,6 +127,7 @@ impl Cluster {
             routing: RefCell::new(routing),
             stalled_or_unserved_slots: RefCell::default(),
             topology_refreshed_at_ms: Cell::new(None),
+            refresh_requested_at_ms: Cell::new(None),
         })
     }
 
@@ -279,6 +286,32 @@ impl Cluster {
         }
     }
 
+    /// Fetches the topology for a client that asks for the members, unless it is very recent. If
+    /// that takes long, the last topology stays.
+    pub(crate) async fn refresh_topology_on_request(&self) {
+        let is_recent = |at| !self.clock.passed(at, REQUESTED_REFRESH_INTERVAL);
+        if self.topology_refreshed_at_ms.get().is_none_or(is_recent)
+            || self.refresh_requested_at_ms.get().is_some_and(is_recent)
+        {
+            return;
+        }
+        self.refresh_requested_at_ms.set(Some(self.clock.millis()));
+        let fetched = tokio::time::timeout(REQUESTED_REFRESH_TIMEOUT, self.fetch_topology()).await;
+        self.forget_replaced_cluster();
+        if let Ok(Ok(Answer::Topology(topology))) = fetched {
+            self.adopt_topology(topology);
+        }
+    }
+
+    fn adopt_topology(&self, topology: Topology) {
+        if let Some(guard) = &self.connector.guard {
+            guard.set_members(topology.nodes.iter().map(|node| node.client.clone()));
+        }
+        self.shared.topology.replace(Rc::new(topology));
+        self.apply_latest_topology();
+        self.topology_refreshed_at_ms.set(Some(self.clock.millis()));
+    }
+
     /// Refreshes the topology periodically, and soon after a failure. Never returns.
     pub async fn refresh_topology(self: Rc<Self>) {
         loop {
@@ -288,12 +321,7 @@ impl Cluster {
             }
             self.forget_replaced_cluster();
             if let Ok(Answer::Topology(topology)) = fetched {
-                if let Some(guard) = guard {
-                    guard.set_members(topology.nodes.iter().map(|node| node.client.clone()));
-                }
-                self.shared.topology.replace(Rc::new(topology));
-                self.apply_latest_topology();
-                self.topology_refreshed_at_ms.set(Some(self.clock.millis()));
+                self.adopt_topology(topology);
             } else {
                 self.topology_refreshed_at_ms.set(None);
             }

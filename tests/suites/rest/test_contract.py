@@ -13,6 +13,7 @@ from tests.suites.rest.gateway import COLLECTIONS, IS_FULL, MIB, Gateway, cluste
 
 KEY = "/v1/kv/{key}"
 KEY_IN_DATABASE = "/v1/db/{database}/kv/{key}"
+BINARY = {"$ref": "#/components/schemas/Binary"}
 METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS"]
 BODIES = {
     ("PUT", KEY): "1",
@@ -61,7 +62,7 @@ class Contract:
         kinds = [*COLLECTIONS, "json"]
         key = key or next((f"my-{kind}" for kind in kinds if f"/{kind}/" in path), "k")
         query = query or ("op=append" if method == "POST" and "/kv/" in path else "")
-        query = query or ("for=1ms" if path.endswith("/watch") else "")
+        query = query or ("for=1ms" if path.endswith(("/watch", "subscribe/{name}")) else "")
         query = query or ("for=1ms&name=c" if path.endswith("/channels") else "")
         more.setdefault("body", BODIES.get((method, path)))
         if method == "PATCH":
@@ -87,7 +88,7 @@ class Contract:
             return
         media = content.get(answer.headers.get_content_type(), content.get("*/*"))
         assert media is not None, answer
-        if "schema" in media:
+        if media["schema"].get("type") != "string" and media["schema"] != BINARY:
             schema = media["schema"] | {"components": self.api["components"]}
             jsonschema_rs.validate(schema, answer.json)
 

@@ -1,6 +1,8 @@
 """`?op=` and batches."""
 
+import gzip
 import signal
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness.waiting import PATIENCE, until
@@ -155,3 +157,11 @@ def test_reads_that_wait_at_a_frozen_node_are_asked_elsewhere_once_it_is_dead():
         rest.batch([op("incr", item["key"]) for item in items])
         members[1].process.send_signal(signal.SIGSTOP)
         assert [result.get("value") for result in rest.batch(items)] == ["1"] * 100
+
+
+def test_metrics_are_compressed_on_request(rest, node):
+    for port in (rest.port, node.ports["admin"]):
+        request = urllib.request.Request(f"http://127.0.0.1:{port}/metrics")
+        request.headers = {"Authorization": f"Bearer {rest.token}", "Accept-Encoding": "gzip"}
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
+            assert gzip.decompress(answer.read()).startswith(b"# HELP ")

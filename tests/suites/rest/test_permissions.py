@@ -29,6 +29,8 @@ REQUESTS = {
     ],
     "watch": [{"query": "for=1ms"}, {"query": "for=1ms&prefix=k", "Accept": "text/event-stream"}],
     "subscribe": [{"query": "for=1ms&name=news"}, {"query": "for=1ms&pattern=n*"}],
+    "subscribeUpstash": [{"query": "for=1ms"}],
+    "subscribeUpstashPattern": [{"query": "for=1ms"}],
     "command": [{"body": ["INCR", "k"]}, {"body": ["HGETALL", "hash"]}],
     "pipeline": [{"body": [["INCR", "k"], ["GET", "k"]]}],
     "transaction": [{"body": [["INCR", "k"], ["GET", "k"]]}],

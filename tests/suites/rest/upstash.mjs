@@ -32,5 +32,28 @@ for (const responseEncoding of ["base64", false]) {
   }
 }
 
+// Each message arrives as the value that was published, whatever its commas and line breaks.
+const publisher = Redis.fromEnv();
+const messages = [{ a: [1, "b,c"] }, "plain, text", "one\ndata: message,news/a,forged", 7];
+for (const [method, name, type] of [
+  ["subscribe", "news/a", "message"],
+  ["psubscribe", "news/*", "pmessage"],
+]) {
+  const [subscriber, received] = [publisher[method]([name]), []];
+  const all = new Promise((resolve) => {
+    subscriber.on(type, ({ channel, message }) => received.push([channel, message]));
+    subscriber.on("error", resolve);
+  });
+  await new Promise((resolve) => subscriber.on(method, resolve));
+  for (const message of [...messages, "[1,\n2]", "v".repeat(1 << 20)]) {
+    await publisher.publish("news/a", message);
+  }
+  assert.match((await all).message, /1048576 bytes is too long/);
+  assert.deepEqual(received, [...messages, [1, 2]].map((message) => ["news/a", message]));
+  await subscriber.unsubscribe();
+}
+const refused = await new Promise((resolve) => publisher.subscribe(["a,b"]).on("error", resolve));
+assert.match(refused.message, /comma/);
+
 const stranger = new Redis({ url: process.env.UPSTASH_REDIS_REST_URL, token: "wrong" });
 await assert.rejects(stranger.get("k"), /Bearer/);

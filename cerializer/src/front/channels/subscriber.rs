@@ -13,8 +13,8 @@ use super::connection::SharedConnection;
 use super::subscriptions::ClientId;
 use crate::clock::stopwatch;
 use crate::front::event_stream::ChunkSender;
-use crate::http::channel;
-use crate::http::event::{self, Reset};
+use crate::http::channel::{self, Format};
+use crate::http::event::Reset;
 use crate::http::problem::{Kind, Problem};
 
 /// The approximate size of one chunk of events. A longer event is sent in several chunks, so that a
@@ -30,6 +30,7 @@ pub(super) struct Subscriber {
     /// The one connection to a node that the subscribers of this login share.
     shared: Rc<SharedConnection>,
     id: ClientId,
+    format: Format,
     topics: Vec<(Topic, TopicId)>,
     /// Notified when one of the client's topics has a message or changes its status.
     wakeup: Rc<Notify>,
@@ -56,15 +57,18 @@ impl Subscriber {
     pub(super) async fn start(
         shared: &Rc<SharedConnection>,
         topics: BTreeSet<Topic>,
+        format: Format,
     ) -> Result<Self, Problem> {
         let (id, wakeup) = (shared.add_client(), Rc::new(Notify::new()));
         let join = |topic| {
-            let topic_id = shared.subscriptions.borrow_mut().join(&topic, id, Rc::clone(&wakeup));
+            let topic_id =
+                shared.subscriptions.borrow_mut().join(&topic, id, format, Rc::clone(&wakeup));
             (topic, topic_id)
         };
         let mut subscriber = Self {
             shared: Rc::clone(shared),
             id,
+            format,
             topics: topics.into_iter().map(join).collect(),
             wakeup,
             last_consumed_event_number: 0,
@@ -89,7 +93,7 @@ impl Subscriber {
         client: ChunkSender,
     ) {
         let end = stopwatch().saturating_add(duration);
-        let mut chunk = channel::READY_EVENT.to_vec();
+        let mut chunk = self.format.ready(self.topics.iter().map(|(topic, _)| topic));
         while client.send(Ok(chunk.into())).await.is_ok() {
             if stopwatch() >= end && self.partial_event.is_none() {
                 return;
@@ -100,7 +104,7 @@ impl Subscriber {
                     chunk = next;
                     continue;
                 }
-                Err(Closing::Problem(problem)) => Ok(event::problem(&problem).into()),
+                Err(Closing::Problem(problem)) => Ok(self.format.problem(&problem).into()),
                 Err(Closing::TruncatedEvent) => Err(io::Error::other("the client is too slow")),
             };
             drop(self);
@@ -152,7 +156,7 @@ impl Subscriber {
             return Ok(Vec::new());
         }
         self.shared.metrics.reset_events_sent.with_label_values(&[reset.label()]).inc();
-        Ok(channel::reset_event(reset))
+        Ok(self.format.reset(reset))
     }
 
     /// Consumes about `CHUNK_BYTES` of events; `None` if unread events were dropped.

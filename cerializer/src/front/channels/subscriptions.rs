@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use super::backlog::{Backlog, TopicId};
 use crate::front::errors::problem_from_pubsub_error;
-use crate::http::channel;
+use crate::http::channel::Format;
 use crate::http::problem::{Kind, Problem};
 use crate::resp::Commands;
 
@@ -35,10 +35,11 @@ pub(super) struct Subscriptions {
 /// One channel or pattern that HTTP clients are subscribed to.
 #[derive(Debug)]
 struct TopicState {
+    /// The backlog has its events in each [`Format`] under this id and the following ones.
     id: TopicId,
     status: Status,
-    /// The subscribed clients, each with the handle that wakes its task.
-    clients: BTreeMap<ClientId, Rc<Notify>>,
+    /// The subscribed clients, each with its format and the handle that wakes its task.
+    clients: BTreeMap<ClientId, (Format, Rc<Notify>)>,
 }
 
 /// The state of the SUBSCRIBE or PSUBSCRIBE command for one topic.
@@ -63,14 +64,22 @@ impl Subscriptions {
 
     /// Adds a client to `topic`, and subscribes to the topic if necessary. `wakeup` is notified of
     /// the topic's messages and of changes to its status.
-    pub(super) fn join(&mut self, topic: &Topic, client: ClientId, wakeup: Rc<Notify>) -> TopicId {
+    pub(super) fn join(
+        &mut self,
+        topic: &Topic,
+        client: ClientId,
+        format: Format,
+        wakeup: Rc<Notify>,
+    ) -> TopicId {
         let state = self.topics.entry(topic.clone()).or_insert_with(|| {
-            self.last_topic_id += 1;
-            self.backlog.add_topic(self.last_topic_id);
+            self.last_topic_id += Format::ALL.len() as u64;
+            for format in Format::ALL {
+                self.backlog.add_topic(self.last_topic_id + format as u64);
+            }
             TopicState { id: self.last_topic_id, status: Status::Unsent, clients: BTreeMap::new() }
         });
-        state.clients.insert(client, wakeup);
-        let id = state.id;
+        state.clients.insert(client, (format, wakeup));
+        let id = state.id + format as u64;
         if matches!(state.status, Status::Unsent | Status::Refused(_)) {
             state.status = Status::Unsent;
             self.subscribe(topic);
@@ -83,7 +92,9 @@ impl Subscriptions {
         let Some(state) = self.topics.get_mut(topic) else { return };
         state.clients.remove(&client);
         if state.clients.is_empty() {
-            self.backlog.remove_topic(state.id);
+            for format in Format::ALL {
+                self.backlog.remove_topic(state.id + format as u64);
+            }
             self.topics.remove(topic);
             self.send(&topic.unsubscribe_command(), None);
         }
@@ -134,7 +145,12 @@ impl Subscriptions {
                 None => Topic::Channel(channel.to_vec()),
             };
             if let Some(state) = self.topics.get(&topic) {
-                self.backlog.push(state.id, channel::message_event(pattern, channel, payload));
+                let is_used =
+                    |format: &Format| state.clients.values().any(|(own, _)| own == format);
+                for format in Format::ALL.into_iter().filter(is_used) {
+                    self.backlog
+                        .push(state.id + format as u64, format.message(pattern, channel, payload));
+                }
                 state.wake_clients();
             }
             return Ok(());
@@ -207,7 +223,7 @@ impl TopicState {
     }
 
     fn wake_clients(&self) {
-        self.clients.values().for_each(|wakeup| wakeup.notify_one());
+        self.clients.values().for_each(|(_, wakeup)| wakeup.notify_one());
     }
 }
 
@@ -222,7 +238,7 @@ mod tests {
         subscriptions.on_connected();
         let topics = names.map(|name| Topic::Channel(name.into()));
         for topic in &topics {
-            subscriptions.join(topic, 1, Rc::default());
+            subscriptions.join(topic, 1, Format::Json, Rc::default());
         }
         (subscriptions, topics)
     }
@@ -231,7 +247,7 @@ mod tests {
     fn a_confirmation_from_before_an_unsubscribe_does_not_count() {
         let (mut subscriptions, [topic, _]) = connected_with(["a", "b"]);
         subscriptions.leave(&topic, 1);
-        subscriptions.join(&topic, 2, Rc::default());
+        subscriptions.join(&topic, 2, Format::Json, Rc::default());
         for is_confirmed in [false, false, false, true] {
             subscriptions.on_incoming(Incoming::Other).unwrap();
             assert_eq!(subscriptions.is_confirmed(&topic), Ok(is_confirmed));
