@@ -3,6 +3,7 @@
 mod consumer;
 mod generator;
 pub(crate) mod plan;
+pub(crate) mod replay;
 pub(crate) mod report;
 mod tally;
 mod threads;
@@ -10,11 +11,12 @@ mod timer;
 mod worker;
 
 use crate::error::LoadgenError;
+use crate::events::WatchedCluster;
 use crate::mix::OperationMix;
 use crate::protocol::{Http, NativeProtocol, Protocol, Resp};
 use crate::series::SeriesWriter;
 use crate::slot_map::SlotMap;
-use crate::target::ProtocolKind;
+use crate::target::{ProtocolKind, Target};
 use crate::workload::json::{Documents, JsonMix};
 use crate::workload::template::Template;
 use crate::workload::{Messaging, WorkloadKind};
@@ -27,7 +29,7 @@ use generator::key_value::KeyValueGenerator;
 use generator::look_aside::LookAsideGenerator;
 use generator::producer::{Producer, Topics};
 use generator::ycsb::{Inserts, YcsbGenerator};
-use plan::Plan;
+use plan::{Plan, RunLength};
 use report::Report;
 use threads::Measurements;
 use worker::Worker;
@@ -41,10 +43,19 @@ use worker::Worker;
 pub(crate) fn run(plan: &Plan) -> Result<Report, LoadgenError> {
     plan.check().map_err(LoadgenError::Usage)?;
     cpu::total_cpu_nanos(&plan.server_pids).map_err(LoadgenError::Usage)?;
-    let address = plan.target.resolve().map_err(LoadgenError::Runtime)?;
-    let plan = &plan.with_guard(address);
-    let slots = plan.load_slot_map(address).map_err(LoadgenError::Runtime)?;
-    let run = Run { plan, slots, writer: plan.series.begin_run(plan.target.to_string())? };
+    let addresses: Result<Vec<_>, _> = plan.targets().map(Target::resolve).collect();
+    let mut addresses = addresses.map_err(LoadgenError::Runtime)?;
+    let plan = &plan.with_guard(&addresses);
+    let slots = plan.load_slot_map(&addresses).map_err(LoadgenError::Runtime)?;
+    let nanos = if let RunLength::Time(nanos) = plan.run_length { Some(nanos) } else { None };
+    let mut writer = plan.series.begin_run(plan.target_names(), nanos)?;
+    if plan.watches_cluster {
+        let discovered = slots.nodes().iter().filter(|node| !addresses.contains(node));
+        addresses.extend(discovered.copied().collect::<Vec<_>>());
+        let (protocol, handshake) = (plan.target.protocol, plan.handshake.clone());
+        writer.cluster = Some(WatchedCluster { protocol, addresses, handshake });
+    }
+    let run = Run { plan, slots, writer };
     let measured = match &plan.workload.kind {
         WorkloadKind::LookAside => match plan.target.protocol {
             ProtocolKind::Resp | ProtocolKind::RespCluster => run.look_aside::<Resp>(),
@@ -60,6 +71,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Report, LoadgenError> {
         WorkloadKind::Ycsb { is_load_phase } => run.ycsb(*is_load_phase),
         WorkloadKind::Messaging(messaging) => run.messaging(*messaging),
         WorkloadKind::Json(mix) => run.json(*mix),
+        WorkloadKind::Replay(replay) => return run.replay(replay),
     };
     Ok(Report::new(plan, &measured.map_err(LoadgenError::Runtime)?))
 }
@@ -172,7 +184,7 @@ mod tests {
     fn plan(target: &str, more: &str) -> Plan {
         let command_line = format!("loadgen run {target} -c 1 --ratio set=1 --keys 100 {more}");
         let cli = Cli::try_parse_from(command_line.split_whitespace()).unwrap();
-        let Command::Run(flags) = cli.command else { panic!("{command_line}") };
+        let Command::Run { flags, .. } = cli.command else { panic!("{command_line}") };
         flags.plan().unwrap()
     }
 

@@ -1,20 +1,24 @@
 //! The command line.
 
+use std::ffi::OsString;
+use std::path::PathBuf;
 use std::str::FromStr;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Arg, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use piccolo_program::manual::Manual;
 
 use crate::bench::plan::{ANSWER_TIMEOUT_NANOS, Plan, RunLength};
-use crate::clock::{MILLISECOND, SECOND};
+use crate::bench::replay::{Replay, Speed};
+use crate::clock::{self, MILLISECOND, SECOND};
 use crate::error::LoadgenError;
 use crate::html::ReportFile;
-use crate::keys::KeyDistribution;
+use crate::keys::{KeyDistribution, scramble};
 use crate::protocol::HandshakeSettings;
 use crate::redis_benchmark::{HostAndPort, parse_thread_count};
 use crate::series::SeriesOutput;
 use crate::sweep::Rates;
-use crate::target::Target;
+use crate::target::{ProtocolKind, Target};
+use crate::thresholds::Thresholds;
 use crate::tls::TlsFlags;
 use crate::verify::verdict::ModelKind;
 use crate::workload::Workload;
@@ -25,17 +29,48 @@ use crate::workload::flags::{DataFlags, MixFlags};
 #[command(name = "loadgen", version, subcommand_required = true, arg_required_else_help = true)]
 #[command(max_term_width = piccolo_program::manual::HELP_COLUMNS_MAX)]
 #[command(after_help = "Exit codes: 0 ok, 1 the target or this machine failed, 2 invalid command \
-line, 3 requests failed or the rate was missed, 4 verify found a violation.")]
+line, 3 requests failed or the rate was missed, 4 verify found a violation, 5 a threshold was \
+missed.")]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+/// The flags that `-h` shows, of a command that has many.
+const COMMON_FLAGS: &str = "file target connections pipeline workload keys value_size ratio \
+    duration requests rate speed models rates report p99_max errors_max help";
+
+impl Cli {
+    pub(crate) fn parse_words(words: Vec<OsString>) -> Result<Self, clap::Error> {
+        let hide_if_rare = |arg: Arg| {
+            let is_common = COMMON_FLAGS.split(' ').any(|id| arg.get_id() == id);
+            arg.hide_short_help(!is_common)
+        };
+        let shorten = |command: clap::Command| {
+            if !command.get_arguments().any(|arg| arg.get_id() == "short_help") {
+                return command;
+            }
+            let name = command.get_name().to_owned();
+            let note = format!("`loadgen {name} --help` lists all flags.");
+            command.mut_args(hide_if_rare).after_help(note).after_long_help("")
+        };
+        let matches = Self::command().mut_subcommands(shorten).try_get_matches_from(words)?;
+        Self::from_arg_matches(&matches)
+    }
 }
 
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Sends load and measures latency, throughput and CPU
-    Run(RunFlags),
+    Run {
+        #[command(flatten)]
+        flags: RunFlags,
+        #[command(flatten)]
+        thresholds: Thresholds,
+    },
+    /// Sends the commands in a file that `redis-cli monitor` has written
+    Replay(ReplayFlags),
     /// Writes every key once
     Load(PreloadFlags),
     /// Checks the consistency of values, counters, queues and transfers (exit code 4 if violated)
@@ -80,21 +115,54 @@ pub(crate) struct SweepFlags {
     pub(crate) run: RunFlags,
 }
 
-/// One target, named in either way. There is no default: a run overwrites keys.
+/// The targets, named in either way. There is no default: a run overwrites keys.
 #[derive(Debug, Args)]
 pub(crate) struct TargetArgs {
-    /// HOST:PORT, optionally prefixed with redis://, resp://, resp+cluster://, http:// or capnp://;
-    /// for TLS with rediss://, rediss+cluster://, https:// or capnps://
-    #[arg(required_unless_present_any = ["host", "port"])]
-    target: Option<Target>,
+    /// HOST:PORT of each node, or http://HOST:PORT of each gateway; clients spread over them
+    ///
+    /// The other schemes are redis://, resp://, resp+cluster:// and capnp://. With TLS, they are
+    /// rediss://, rediss+cluster://, https:// and capnps://.
+    #[arg(id = "target", value_name = "TARGETS", required_unless_present_any = ["host", "port"])]
+    targets: Vec<Target>,
     #[command(flatten)]
     parts: HostAndPort,
 }
 
 impl TargetArgs {
-    pub(crate) fn target(&self) -> Target {
-        self.target.clone().unwrap_or_else(|| self.parts.target())
+    /// At least one.
+    pub(crate) fn targets(&self) -> Vec<Target> {
+        if self.targets.is_empty() { vec![self.parts.target()] } else { self.targets.clone() }
     }
+}
+
+/// Flags of `replay`.
+#[derive(Debug, Args)]
+#[command(mut_arg("pipeline", |arg| arg.hide(true)), mut_arg("threads", |arg| arg.hide(true)))]
+#[command(mut_arg("db", |arg| arg.hide(true)), mut_arg("connections", |arg| arg
+    .default_value("500")
+    .help("Most connections; a further client of the file replaces an idle one")))]
+pub(crate) struct ReplayFlags {
+    /// The output of `redis-cli monitor`; - is standard input
+    file: PathBuf,
+    #[command(flatten)]
+    aim: TargetArgs,
+    /// Multiple of the recorded pace, such as 0.5 or 10; max sends without pauses
+    #[arg(long, default_value = "1", value_name = "FACTOR")]
+    speed: Speed,
+    #[command(flatten)]
+    clients: ClientFlags,
+    /// Process ids of the server, to report its CPU per operation
+    #[arg(long, value_delimiter = ',', value_name = "PID")]
+    pid: Vec<u32>,
+    #[command(flatten)]
+    series: SeriesOutput,
+    #[command(flatten)]
+    pub(crate) report: ReportFile,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    pub(crate) format: OutputFormat,
+    #[command(flatten)]
+    thresholds: Thresholds,
 }
 
 /// What load to send.
@@ -118,6 +186,12 @@ pub(crate) struct Load {
     /// Requests per second (open loop), across all connections, e.g. 50k
     #[arg(long, value_name = "N", value_parser = number)]
     pub(crate) rate: Option<u64>,
+    /// Close and reopen each client's connections after so many requests
+    #[arg(long, value_name = "N", value_parser = number)]
+    reconnect_every: Option<u64>,
+    /// Do not ask the target for the joins, leaves and crashes of its cluster
+    #[arg(long)]
+    no_events: bool,
     #[command(flatten)]
     pub(crate) series: SeriesOutput,
 }
@@ -271,17 +345,41 @@ impl ClientFlags {
 
 impl RunFlags {
     pub(crate) fn plan(&self) -> Result<Plan, LoadgenError> {
-        let target = self.aim.target();
-        self.load.clients.tls.check_used([&target])?;
-        self.load.plan(&target, self.pid.clone())
+        let targets = self.aim.targets();
+        self.load.clients.tls.check_used(&targets)?;
+        self.load.plan(&targets, self.pid.clone())
+    }
+}
+
+impl ReplayFlags {
+    pub(crate) fn plan(&self) -> Result<Plan, LoadgenError> {
+        let (targets, clients) = (self.aim.targets(), &self.clients);
+        let refusal = if targets[0].protocol != ProtocolKind::Resp {
+            "a replay keeps each client on one connection: give HOST:PORT, which serves every key"
+        } else if clients.db.is_some() || targets.iter().any(|target| target.database.is_some()) {
+            "each line of the file names its database: give none"
+        } else if (clients.pipeline, clients.threads) != (1, 1) {
+            "-P and -t have no effect on a replay: use --speed"
+        } else {
+            clients.tls.check_used(&targets)?;
+            let workload = Workload::replay(Replay { file: self.file.clone(), speed: self.speed });
+            return Ok(Plan {
+                key_distribution: KeyDistribution::Uniform,
+                server_pids: self.pid.clone(),
+                thresholds: self.thresholds.clone(),
+                watches_cluster: true,
+                ..preload_plan(&targets, clients, &DataFlags::default(), workload, &self.series)?
+            });
+        };
+        Err(LoadgenError::Usage(refusal.to_owned()))
     }
 }
 
 impl Load {
-    /// The plan for one target.
+    /// The plan for the targets of one store.
     pub(crate) fn plan(
         &self,
-        target: &Target,
+        targets: &[Target],
         server_pids: Vec<u32>,
     ) -> Result<Plan, LoadgenError> {
         let run_length = match self.requests {
@@ -296,7 +394,9 @@ impl Load {
             warmup_nanos: self.warmup.0,
             requests_per_second: self.rate,
             server_pids,
-            ..preload_plan(target, &self.clients, &self.data, workload, &self.series)?
+            requests_per_connection: self.reconnect_every,
+            watches_cluster: !self.no_events,
+            ..preload_plan(targets, &self.clients, &self.data, workload, &self.series)?
         })
     }
 }
@@ -312,28 +412,30 @@ impl CompareFlags {
 impl PreloadFlags {
     /// The plan of `loadgen load`, which writes every key once, in order.
     pub(crate) fn plan(&self) -> Result<Plan, LoadgenError> {
-        let target = self.aim.target();
-        self.clients.tls.check_used([&target])?;
+        let targets = self.aim.targets();
+        self.clients.tls.check_used(&targets)?;
         let workload = self.data.load_phase().map_err(LoadgenError::Usage)?;
-        preload_plan(&target, &self.clients, &self.data, workload, &self.series)
+        preload_plan(&targets, &self.clients, &self.data, workload, &self.series)
     }
 }
 
 /// The plan that writes every key once.
 fn preload_plan(
-    target: &Target,
+    targets: &[Target],
     clients: &ClientFlags,
     data: &DataFlags,
     workload: Workload,
     series: &SeriesOutput,
 ) -> Result<Plan, LoadgenError> {
+    let complete = |target: &Target| Target {
+        is_tls: clients.tls.applies_to(target),
+        database: target.database.or(clients.db),
+        ..target.clone()
+    };
     let plan = Plan {
-        target: Target {
-            is_tls: clients.tls.applies_to(target),
-            database: target.database.or(clients.db),
-            ..target.clone()
-        },
-        handshake: clients.handshake_settings(std::slice::from_ref(target))?,
+        target: complete(&targets[0]),
+        other_targets: targets[1..].iter().map(complete).collect(),
+        handshake: clients.handshake_settings(targets)?,
         client_count: clients.connections as usize,
         pipeline_depth: clients.pipeline,
         thread_count: clients.threads as usize,
@@ -345,15 +447,23 @@ fn preload_plan(
         key_distribution: KeyDistribution::Sequence,
         value_size: data.value_size(),
         ttl_seconds: data.ttl,
-        seed: data.seed,
+        seed: data.seed.unwrap_or_else(random_seed),
         run_length: RunLength::Requests(data.key_count()),
         warmup_nanos: 0,
         requests_per_second: None,
         server_pids: Vec::new(),
         answer_timeout_nanos: ANSWER_TIMEOUT_NANOS,
+        requests_per_connection: None,
+        watches_cluster: false,
+        thresholds: Thresholds::default(),
     };
     plan.check_protocol().map_err(LoadgenError::Usage)?;
     Ok(plan)
+}
+
+/// Short enough to type, and to survive in JSON.
+fn random_seed() -> u64 {
+    scramble(clock::unix_nanos() ^ (u64::from(std::process::id()) << 40)) % 1_000_000_000_000
 }
 
 /// A duration from the command line, in nanoseconds.
@@ -422,7 +532,6 @@ fn parse_target_pids(text: &str) -> Result<(String, Vec<u32>), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
 
     #[test]
     fn the_command_line_is_sound() {
@@ -440,12 +549,12 @@ mod tests {
     fn parse_line(line: &str) -> Result<Command, clap::Error> {
         let args =
             crate::redis_benchmark::normalize_args(line.split(' ').map(Into::into).collect());
-        Cli::try_parse_from(args).map(|cli| cli.command)
+        Cli::parse_words(args).map(|cli| cli.command)
     }
 
     #[test]
     fn a_target_alone_is_a_run() {
-        assert!(matches!(parse_line("loadgen h:1 -n 5"), Ok(Command::Run(_))));
+        assert!(matches!(parse_line("loadgen h:1 -n 5"), Ok(Command::Run { .. })));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use crate::bench::{self, plan::Plan};
 use crate::cli::CompareFlags;
 use crate::error::LoadgenError;
 use crate::html::Subject;
+use crate::units::micros;
 
 /// Runs everything and prints medians with their spread, and ratios to the first target.
 ///
@@ -22,7 +23,10 @@ pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), Loadg
     flags.report.check_writable()?;
     let mut runs: Vec<Vec<Report>> = plans.iter().map(|_| Vec::new()).collect();
     for at in target_order_of_runs(plans.len(), flags.repeat as usize, flags.interleave) {
-        runs[at].push(bench::run(&plans[at])?);
+        // All targets get the same requests in a round.
+        let plan =
+            Plan { seed: plans[0].seed, ..plans[at].clone() }.for_round(runs[at].len() as u64);
+        runs[at].push(bench::run(&plan)?);
     }
     let names = flags.targets().map(|(name, _)| name);
     let comparison = Comparison::of(names.zip(runs).collect(), flags.interleave);
@@ -41,8 +45,10 @@ fn plan_per_target(flags: &CompareFlags) -> Result<Vec<Plan>, LoadgenError> {
     }
     let plan = |(name, target): (String, _)| {
         let pids = flags.pids.iter().find(|(of, _)| *of == name);
-        let mut plan =
-            flags.load.plan(target, pids.map(|(_, pids)| pids.clone()).unwrap_or_default())?;
+        let mut plan = flags.load.plan(
+            std::slice::from_ref(target),
+            pids.map(|(_, pids)| pids.clone()).unwrap_or_default(),
+        )?;
         plan.series.target_name = Some(name);
         Ok(plan)
     };
@@ -121,7 +127,8 @@ impl Comparison {
         let count = self.targets.first().map_or(0, |row| row.runs.len());
         let runs = if count == 1 { "run" } else { "runs" };
         let of = "of the runs and of their ratios; minimum and maximum in brackets";
-        writeln!(out, "{count} {runs}, {order_text}: medians {of}")?;
+        let seed = self.targets.first().and_then(|row| row.runs.first()).map_or(0, |run| run.seed);
+        writeln!(out, "{count} {runs}, {order_text}, seed {seed}: medians {of}")?;
         for line in join_columns_into_lines(&self.columns()) {
             writeln!(out, "{}", escaped(line.trim_end()))?;
         }
@@ -136,13 +143,18 @@ impl Comparison {
         // The processes of a server may be known for some targets only.
         let fullest = self.targets.iter().map(|row| &row.figures).max_by_key(|all| all.len());
         let names: Vec<&str> = fullest.into_iter().flatten().map(|of| of.name.as_str()).collect();
-        let labels = [&[""], &names[..], &["errors", "INVALID runs"]].concat();
+        let shown =
+            |name: &&str| name.replace(" us/op", " per op").trim_end_matches(" us").to_owned();
+        let shown: Vec<_> = names.iter().map(shown).collect();
+        let shown: Vec<_> = shown.iter().map(String::as_str).collect();
+        let labels = [&[""], &shown[..], &["errors", "INVALID runs"]].concat();
         let mut columns = vec![labels.into_iter().map(str::to_owned).collect()];
         for (at, row) in self.targets.iter().enumerate() {
             columns.push(row.format_results_column(&names));
             if at > 0 {
                 let head = format!("{}/{}", row.name, self.targets[0].name);
-                columns.push(row.format_metric_column(head, &names, |figure| figure.ratio));
+                columns
+                    .push(row.format_metric_column(head, &names, |figure| (figure.ratio, false)));
             }
         }
         columns
@@ -155,13 +167,17 @@ impl Comparison {
         })
     }
 
-    /// A line for each target that had an invalid run.
+    /// A line for each target with a run that fell short, and for each with an invalid run.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let warning = |row: &TargetResults| {
-            let reason = row.runs.iter().find_map(|run| run.reasons.first())?;
-            Some(format!("INVALID at {}: {reason}", row.name))
+        let warnings = |TargetResults { name, runs, .. }: &TargetResults| {
+            let shortfall = runs.iter().find_map(|run| run.shortfall.as_ref());
+            let lag = runs.iter().find_map(|run| run.lag_warning.as_ref());
+            [
+                shortfall.map(|why| format!("failed at {name}: {why}")),
+                lag.map(|why| format!("INVALID at {name}: {why}")),
+            ]
         };
-        self.targets.iter().filter_map(warning).collect()
+        self.targets.iter().flat_map(warnings).flatten().collect()
     }
 }
 
@@ -169,21 +185,27 @@ impl TargetResults {
     /// The target's column of the table: its name, its figures, its errors and its invalid runs.
     fn format_results_column(&self, names: &[&str]) -> Vec<String> {
         let errors: u64 = self.runs.iter().map(|run| run.errors.total).sum();
-        let invalid = self.runs.iter().filter(|run| !run.valid).count();
-        let mut column = self.format_metric_column(self.name.clone(), names, |figure| figure.value);
+        let invalid = self.runs.iter().filter(|run| run.lag_warning.is_some()).count();
+        let mut column = self.format_metric_column(self.name.clone(), names, |figure| {
+            (figure.value, figure.name.ends_with(" us") || figure.name.ends_with(" us/op"))
+        });
         column.extend([errors.to_string(), invalid.to_string()]);
         column
     }
 
     /// A column: `head`, then for each named figure the median and range that `of` selects.
+    /// `of` also says whether they are microseconds.
     fn format_metric_column(
         &self,
         head: String,
         names: &[&str],
-        of: fn(&Metric) -> MedianAndRange,
+        of: fn(&Metric) -> (MedianAndRange, bool),
     ) -> Vec<String> {
         let cell = |name: &&str| match self.figures.iter().find(|one| one.name == *name).map(of) {
-            Some(MedianAndRange { median, least, most }) if median.is_finite() => {
+            Some((MedianAndRange { median, least, most }, true)) if median.is_finite() => {
+                format!("{} [{}..{}]", micros(median), micros(least), micros(most))
+            }
+            Some((MedianAndRange { median, least, most }, false)) if median.is_finite() => {
                 let digits = if median < 100.0 { 2 } else { 0 };
                 format!("{median:.digits$} [{least:.digits$}..{most:.digits$}]")
             }

@@ -17,11 +17,14 @@ pub(crate) enum LoadgenError {
     #[error("cannot write the report: {0}")]
     Output(#[from] io::Error),
     /// Requests failed, or were not sent when they were due: exit code 3.
-    #[error("INVALID: {0}")]
+    #[error("{0}")]
     Invalid(String),
     /// `verify` found a consistency violation: exit code 4. The report has the details.
     #[error("consistency violation: {0}")]
     Inconsistent(String),
+    /// The run has missed a threshold: exit code 5.
+    #[error("a threshold was missed: {0}")]
+    Threshold(String),
 }
 
 impl LoadgenError {
@@ -32,6 +35,7 @@ impl LoadgenError {
             Self::Runtime(_) | Self::Output(_) => 1,
             Self::Invalid(_) => 3,
             Self::Inconsistent(_) => 4,
+            Self::Threshold(_) => 5,
         }
     }
 }

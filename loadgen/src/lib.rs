@@ -12,6 +12,7 @@ mod clock;
 mod compare;
 mod cpu;
 mod error;
+mod events;
 mod html;
 mod keys;
 mod link;
@@ -23,9 +24,12 @@ mod redis_benchmark;
 mod schedule;
 mod series;
 mod slot_map;
+mod spread;
 mod sweep;
 mod target;
+mod thresholds;
 mod tls;
+mod units;
 mod values;
 mod verify;
 mod workload;
@@ -33,8 +37,8 @@ mod workload;
 use std::io::{Write, stdout};
 use std::process::ExitCode;
 
+use clap::CommandFactory as _;
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser as _};
 use piccolo_program::exit::{USAGE, fail, print_stderr};
 use piccolo_program::process_list;
 use serde::Serialize;
@@ -46,11 +50,12 @@ use error::LoadgenError;
 use html::{ReportFile, Subject};
 
 /// Runs the command line and returns the exit code: 0 success, 1 the target or this machine failed,
-/// 2 a usage error, 3 requests failed or the rate was missed, 4 `verify` found a violation.
+/// 2 a usage error, 3 requests failed or the rate was missed, 4 `verify` found a violation,
+/// 5 a threshold was missed.
 pub fn run() -> ExitCode {
     let words = process_list::arguments();
     process_list::show(&process_list::redact(&words, |_| false));
-    let cli = match Cli::try_parse_from(redis_benchmark::normalize_args(words)) {
+    let cli = match Cli::parse_words(redis_benchmark::normalize_args(words)) {
         Ok(cli) => cli,
         Err(help) if !help.use_stderr() => {
             return exit_code_of(write!(stdout(), "{help}").map_err(LoadgenError::Output));
@@ -69,7 +74,10 @@ pub fn run() -> ExitCode {
     };
     let mut out = stdout();
     exit_code_of(match cli.command {
-        Command::Run(flags) => {
+        Command::Run { flags, thresholds } => flags.plan().and_then(|plan| {
+            bench_once(&Plan { thresholds, ..plan }, flags.format, &flags.report, &mut out)
+        }),
+        Command::Replay(flags) => {
             flags.plan().and_then(|plan| bench_once(&plan, flags.format, &flags.report, &mut out))
         }
         Command::Load(flags) => flags
@@ -108,7 +116,10 @@ fn bench_once(
 ) -> Result<(), LoadgenError> {
     file.check_writable_page()?;
     let report = bench::run(plan)?;
-    let printed = format.print(&report, Report::print, out);
+    let printed = match (format, &report.replay) {
+        (OutputFormat::Json, Some(_)) => format.print(&report.to_replay_json(), |_, _| Ok(()), out),
+        _ => format.print(&report, Report::print, out),
+    };
     // A closed pipe must not hide a run that failed.
     file.write(Subject::Run(&report), report.check_run_succeeded(plan)).and(printed)
 }

@@ -128,6 +128,14 @@ impl<P: Protocol, F> Link<P, F> {
         self.in_flight.push_back(context);
     }
 
+    /// Whether all output is sent. If so, a buffer that a large request has left is freed.
+    pub(crate) fn release_sent_output(&mut self) -> bool {
+        if self.out.is_empty() {
+            self.out.shrink_to(READ_SPACE_BYTES_MIN);
+        }
+        self.out.is_empty()
+    }
+
     /// Accepts replies without a request, as a subscriber gets them.
     pub(crate) fn accept_pushes(&mut self, context: fn() -> F) {
         self.push_context = Some(context);

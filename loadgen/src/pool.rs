@@ -81,6 +81,16 @@ impl<P: Protocol, F> LinkPool<P, F> {
         self.client_by_link[link]
     }
 
+    /// The index in the slot map of a link's node.
+    pub(crate) fn node_of(&self, link: usize) -> usize {
+        let links = &self.links_by_client[self.client_of(link)];
+        links.iter().position(|other| *other == Some(link)).unwrap_or(0)
+    }
+
+    pub(crate) fn links_of(&self, client: usize) -> Vec<usize> {
+        self.links_by_client[client].iter().flatten().copied().collect()
+    }
+
     /// Starts connecting the link with this index, without waiting for the connection.
     pub(crate) fn connect(&mut self, link: usize) -> io::Result<()> {
         self.links[link].connect(self.poll.registry(), Token(link), &self.handshake)

@@ -12,7 +12,7 @@ use piccolo_schema::identity::Identity;
 use crate::tls::TlsSettings;
 
 pub(crate) use http::Http;
-pub(crate) use native::NativeProtocol;
+pub(crate) use native::{NativeProtocol, new_conversation};
 pub(crate) use resp::{
     NestedResp, Resp, bulk_items, encode_command, handshake, handshake_error, write_bulk_string,
     write_length_line,

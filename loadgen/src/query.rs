@@ -22,7 +22,7 @@ pub(crate) fn call(
     timeout: Duration,
 ) -> Result<Vec<u8>, String> {
     let call = || {
-        let mut connection = Connection::open(connect(address, timeout)?, address, setup, timeout)?;
+        let mut connection = Connection::to(address, setup, timeout)?;
         if let Some(guard) = &setup.guard {
             admit(guard, address, &connection.identify()?)?;
         }
@@ -66,23 +66,48 @@ fn connect(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     socket.set_read_timeout(Some(timeout)).map(|()| socket)
 }
 
-struct Connection {
+/// A connection, with TLS if `setup` has it, on which nothing was sent yet.
+pub(crate) fn open_stream(
+    address: SocketAddr,
+    setup: &HandshakeSettings,
+    timeout: Duration,
+) -> Result<Stream, LinkError> {
+    start_tls(connect(address, timeout)?, address, setup, timeout)
+}
+
+fn start_tls(
+    socket: TcpStream,
+    address: SocketAddr,
+    setup: &HandshakeSettings,
+    timeout: Duration,
+) -> Result<Stream, LinkError> {
+    let Some(tls) = &setup.tls else { return Ok(Stream::Clear(socket)) };
+    Stream::connect(socket, tls.config.clone(), &tls.host(address), timeout)
+        .map_err(LinkError::Query)
+}
+
+/// A RESP connection that has logged in.
+pub(crate) struct Connection {
     stream: Stream,
     session: Session,
 }
 
 impl Connection {
+    pub(crate) fn to(
+        address: SocketAddr,
+        setup: &HandshakeSettings,
+        timeout: Duration,
+    ) -> Result<Self, LinkError> {
+        Self::open(connect(address, timeout)?, address, setup, timeout)
+    }
+
     fn open(
         socket: TcpStream,
         address: SocketAddr,
         setup: &HandshakeSettings,
         timeout: Duration,
     ) -> Result<Self, LinkError> {
-        let stream = match &setup.tls {
-            Some(tls) => Stream::connect(socket, tls.config.clone(), &tls.host(address), timeout)
-                .map_err(LinkError::Query)?,
-            None => Stream::Clear(socket),
-        };
+        let stream = start_tls(socket, address, setup, timeout)?;
         let mut connection = Self { stream, session: Session::with_limit(REPLY_BYTES_MAX) };
         let handshake = handshake(setup);
         connection.stream.write_all(&handshake.commands().bytes)?;
@@ -95,12 +120,12 @@ impl Connection {
         Ok(connection)
     }
 
-    fn identify(&mut self) -> Result<Identity, LinkError> {
+    pub(crate) fn identify(&mut self) -> Result<Identity, LinkError> {
         let identity = IdentityQuery::default().run(|query| self.call(query))?;
         Ok(identity.map_err(|why| handshake_error(&why))?)
     }
 
-    fn call(&mut self, command: &Commands) -> Result<Vec<u8>, LinkError> {
+    pub(crate) fn call(&mut self, command: &Commands) -> Result<Vec<u8>, LinkError> {
         self.stream.write_all(&command.bytes)?;
         self.receive()
     }

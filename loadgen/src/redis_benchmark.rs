@@ -11,15 +11,19 @@ use crate::target::{ProtocolKind, Target};
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub(crate) struct HostAndPort {
-    /// Host of a Redis-compatible server, instead of a target
-    #[arg(short, long, default_value = "127.0.0.1", conflicts_with = "target")]
+    /// Host of a Redis-compatible server, instead of a target; with only -p, it is 127.0.0.1
+    #[arg(short, long, default_value = "127.0.0.1", hide_default_value = true)]
+    #[arg(conflicts_with = "target")]
     host: String,
-    /// Port of a Redis-compatible server, instead of a target
-    #[arg(short, long, default_value_t = 7379, conflicts_with = "target")]
+    /// Port of a Redis-compatible server, instead of a target; with only -h, it is 7379
+    #[arg(short, long, default_value_t = 7379, hide_default_value = true)]
+    #[arg(conflicts_with = "target")]
     port: u16,
-    /// Print help
-    #[arg(long, action = clap::ArgAction::Help)]
+    /// Print all flags; -h alone prints the common ones
+    #[arg(long, action = clap::ArgAction::HelpLong)]
     help: Option<bool>,
+    #[arg(long, hide = true, action = clap::ArgAction::HelpShort)]
+    short_help: Option<bool>,
 }
 
 impl HostAndPort {
@@ -32,13 +36,15 @@ impl HostAndPort {
     }
 }
 
-/// Rewrites `-h` without a host to `--help`, and inserts the command `run` if a flag or a target
+/// Rewrites `-h` without a host to a flag for help, and inserts the command `run` if a flag or a target
 /// comes first.
 pub(crate) fn normalize_args(mut args: Vec<OsString>) -> Vec<OsString> {
     let is_flag = |arg: &OsString| arg.as_encoded_bytes().starts_with(b"-");
+    let commands = ["run", "replay", "load", "verify", "sweep"];
+    let has_host = args.get(1).is_some_and(|first| commands.iter().any(|name| first == name));
     for at in 1..args.len() {
         if args[at] == "-h" && args.get(at + 1).is_none_or(is_flag) {
-            args[at] = "--help".into();
+            args[at] = if has_host { "--short-help" } else { "--help" }.into();
         }
     }
     let is_own = |arg: &OsString| ["--help", "--version", "-V"].iter().any(|own| arg == own);

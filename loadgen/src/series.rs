@@ -8,12 +8,14 @@ mod collector;
 mod file;
 mod history;
 mod output;
+mod screen;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use crate::bench::report::LatencyPercentiles;
 use crate::clock::{MILLISECOND, SECOND};
+use crate::events::Event;
 
 pub(crate) use collector::{Collector, Recorder};
 pub(crate) use file::SeriesPath;
@@ -34,6 +36,9 @@ pub(crate) struct TimeSeries {
     pub(crate) latency_us: Option<LatencyPercentiles>,
     /// The [`spectrum`] of all successful requests.
     pub(crate) spectrum: Vec<(f64, u64)>,
+    /// What happened to the cluster meanwhile.
+    #[serde(skip)]
+    pub(crate) events: Vec<Event>,
 }
 
 /// The summary of one interval.
@@ -69,19 +74,19 @@ pub(crate) fn spectrum(histogram: &Histogram<u64>) -> Vec<(f64, u64)> {
 
 /// The replies of one interval. Times count from the start of the measurement.
 #[derive(Clone, Debug)]
-struct Interval {
-    start_nanos: u64,
-    end_nanos: u64,
-    errors: u64,
+pub(crate) struct Interval {
+    pub(crate) start_nanos: u64,
+    pub(crate) end_nanos: u64,
+    pub(crate) errors: u64,
     lookups: u64,
     hits: u64,
     /// In microseconds. It grows with the highest value.
-    latency: Histogram<u64>,
+    pub(crate) latency: Histogram<u64>,
 }
 
 impl Interval {
     /// An interval of no length, with a histogram of `digits` significant digits.
-    fn starting_at(start_nanos: u64, digits: u8) -> Self {
+    pub(crate) fn starting_at(start_nanos: u64, digits: u8) -> Self {
         let latency = Histogram::new(digits).expect("the digits are at most 5");
         Self { start_nanos, end_nanos: start_nanos, errors: 0, lookups: 0, hits: 0, latency }
     }
@@ -91,7 +96,7 @@ impl Interval {
     }
 
     /// Adds the same interval of another thread, or the next interval.
-    fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         self.end_nanos = self.end_nanos.max(other.end_nanos);
         self.errors += other.errors;
         self.lookups += other.lookups;
@@ -99,7 +104,7 @@ impl Interval {
         self.latency.add(&other.latency).expect("the histogram resizes itself");
     }
 
-    fn to_point(&self) -> Point {
+    pub(crate) fn to_point(&self) -> Point {
         let seconds = self.nanos().max(1) as f64 / SECOND as f64;
         Point {
             start_seconds: self.start_nanos as f64 / SECOND as f64,

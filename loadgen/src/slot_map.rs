@@ -31,15 +31,24 @@ impl SlotMap {
         }
     }
 
-    /// Fetches the map from the node at `address`.
+    /// Fetches the map from the first of the `addresses` that answers.
     ///
     /// # Errors
     ///
-    /// Describes the unexpected reply, and what to do.
-    pub(crate) fn query(address: SocketAddr, setup: &HandshakeSettings) -> Result<Self, String> {
-        let mut slots = Self::with_first_node_as_leader(Vec::new());
-        slots.refresh(address, setup)?;
-        Ok(slots)
+    /// Describes the unexpected reply of the first, and what to do.
+    pub(crate) fn query_any(
+        addresses: &[SocketAddr],
+        setup: &HandshakeSettings,
+    ) -> Result<Self, String> {
+        let mut first_error = None;
+        for address in addresses {
+            let mut slots = Self::with_first_node_as_leader(Vec::new());
+            match slots.refresh(*address, setup) {
+                Ok(()) => return Ok(slots),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        Err(first_error.unwrap_or_default())
     }
 
     /// Fetches the map again from `address`. A node that is no longer listed keeps its index.

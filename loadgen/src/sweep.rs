@@ -22,7 +22,7 @@ const STEP_NANOS_DEFAULT: u64 = 3 * SECOND;
 pub(crate) fn run(flags: &SweepFlags, out: &mut dyn Write) -> Result<(), LoadgenError> {
     let plan = plan_of_steps(flags)?;
     flags.run.report.check_writable_page()?;
-    let mut sweep = Sweep::new(plan.target.to_string());
+    let mut sweep = Sweep::new(plan.target_names());
     while let Some(rate) = flags.rates.next(sweep.knee, sweep.first_failure().map(|step| step.rate))
     {
         let p99_us_max = flags.p99_max.map(|nanos| nanos.0 / 1000).or(sweep.default_p99_us_max());
@@ -34,6 +34,9 @@ pub(crate) fn run(flags: &SweepFlags, out: &mut dyn Write) -> Result<(), Loadgen
             outcome => outcome?,
         };
         if flags.run.format == OutputFormat::Text {
+            if sweep.steps.is_empty() {
+                writeln!(out, "seed {}", plan.seed)?;
+            }
             step.print(sweep.steps.is_empty(), out)?;
         }
         let has_errors = step.limit == Some(Limit::Errors);
@@ -63,7 +66,9 @@ fn plan_of_steps(flags: &SweepFlags) -> Result<Plan, LoadgenError> {
 /// Repeats a step that was too slow once, so that a single stall does not end the sweep.
 fn run_step(plan: &Plan, rate: u64, p99_us_max: Option<u64>) -> Result<Step, LoadgenError> {
     let plan = Plan { requests_per_second: Some(rate), ..plan.clone() };
-    let attempt = || bench::run(&plan).map(|run| Step::new(rate, run, p99_us_max));
-    let step = attempt()?;
-    if matches!(step.limit, None | Some(Limit::Errors)) { Ok(step) } else { attempt() }
+    let attempt = |number| {
+        bench::run(&plan.for_round(2 * rate + number)).map(|run| Step::new(rate, run, p99_us_max))
+    };
+    let step = attempt(0)?;
+    if matches!(step.limit, None | Some(Limit::Errors)) { Ok(step) } else { attempt(1) }
 }

@@ -41,6 +41,10 @@ impl fmt::Display for ValueSizeRange {
 /// The longest value that Piccolo stores.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 
+const LETTERS: &[u8; 64] = b"abcdefghijklmnopqrstuvwxyz0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ-_";
+/// So many letters at the start of a value spell its random number, so that values do not repeat.
+const UNIQUE_LETTERS: usize = 10;
+
 /// A pool of random letters and digits. Every value is a slice of it.
 #[derive(Debug)]
 pub(crate) struct ValuePool {
@@ -51,19 +55,21 @@ pub(crate) struct ValuePool {
 impl ValuePool {
     pub(crate) fn new(sizes: ValueSizeRange, seed: u64) -> Self {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let letters = b"abcdefghijklmnopqrstuvwxyz0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ-_";
-        let count = sizes.bytes_max + START_OFFSET_COUNT as usize;
+        let count = sizes.bytes_max.max(UNIQUE_LETTERS) + START_OFFSET_COUNT as usize;
         let random_bytes =
-            (0..count).map(|_| letters[random.random_range(0..letters.len())]).collect();
+            (0..count).map(|_| LETTERS[random.random_range(0..LETTERS.len())]).collect();
         Self { random_bytes, sizes }
     }
 
     /// Picks a value by the bits of `random`.
     #[inline]
-    pub(crate) fn pick(&self, random: u64) -> &[u8] {
+    pub(crate) fn pick(&mut self, random: u64) -> &[u8] {
         let from = (random & (START_OFFSET_COUNT - 1)) as usize;
         let choices = (self.sizes.bytes_max - self.sizes.bytes_min + 1) as u64;
         let more = (((random >> 32) * choices) >> 32) as usize;
+        let letters: [u8; UNIQUE_LETTERS] =
+            std::array::from_fn(|at| LETTERS[(random >> (6 * at)) as usize % LETTERS.len()]);
+        self.random_bytes[from..from + UNIQUE_LETTERS].copy_from_slice(&letters);
         &self.random_bytes[from..from + self.sizes.bytes_min + more]
     }
 }
@@ -78,12 +84,19 @@ mod tests {
 
     #[test]
     fn values_keep_within_their_sizes_and_reach_both_ends() {
-        let values = ValuePool::new("3..5".parse().unwrap(), 1);
+        let mut values = ValuePool::new("3..5".parse().unwrap(), 1);
         let random = (0..3000_u64).map(|at| at * (u64::MAX / 3000) + at);
         let mut counts = [0; 6];
         random.for_each(|random| counts[values.pick(random).len()] += 1);
         assert!(counts[3..].iter().all(|count| (900..1100).contains(count)), "{counts:?}");
         assert_eq!(ValuePool::new("0".parse().unwrap(), 1).pick(u64::MAX), b"");
+    }
+
+    #[test]
+    fn values_do_not_repeat() {
+        let mut values = ValuePool::new("10".parse().unwrap(), 1);
+        let picked = (0..50_000).map(|at| values.pick(crate::keys::scramble(at)).to_vec());
+        assert_eq!(picked.collect::<std::collections::BTreeSet<_>>().len(), 50_000);
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub(crate) fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), Loadge
     let handshake = flags.clients.handshake_settings(&flags.targets)?;
     flags.report.check_writable_page()?;
     let targets: Vec<_> = flags.targets.iter().map(ToString::to_string).collect();
-    let writer = flags.series.begin_run(targets.join(" "))?;
+    let writer = flags.series.begin_run(targets.join(" "), Some(flags.duration.0))?;
     let plan = build_plan(flags, handshake).map_err(LoadgenError::Runtime)?;
     let verdict = threads::run(flags, &plan, writer).map_err(LoadgenError::Runtime)?;
     report_verdict(&Verdict { targets, ..verdict }, flags, out)
@@ -109,10 +109,7 @@ fn build_plan(flags: &VerifyFlags, mut handshake: HandshakeSettings) -> Result<P
     handshake.guard = guard_for(target.protocol, &addresses, &handshake);
     let routes_by_slot = target.protocol == ProtocolKind::RespCluster;
     let slots = if routes_by_slot {
-        let mut fetched = addresses.iter().map(|address| SlotMap::query(*address, &handshake));
-        let first = fetched.next().unwrap_or_else(|| Err("no target".to_owned()));
-        // Use the first target that answers; if none does, report the first error.
-        fetched.fold(first, |best, next| best.or_else(|error| next.map_err(|_| error)))?
+        SlotMap::query_any(&addresses, &handshake)?
     } else {
         SlotMap::with_first_node_as_leader(addresses)
     };

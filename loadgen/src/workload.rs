@@ -4,6 +4,7 @@ pub(crate) mod flags;
 pub(crate) mod json;
 pub(crate) mod template;
 
+use crate::bench::replay::Replay;
 use crate::mix::{Op, OperationMix};
 use json::{JsonMix, JsonOp};
 use piccolo_resp::client::{Cause, ServerError};
@@ -35,6 +36,7 @@ pub(crate) enum WorkloadKind {
     },
     Messaging(Messaging),
     Json(JsonMix),
+    Replay(Replay),
 }
 
 /// An operation of YCSB's core workloads.
@@ -108,6 +110,14 @@ impl Workload {
 
     fn look_aside() -> Self {
         Self { kind: WorkloadKind::LookAside, operations: vec![("lookup".to_owned(), 1)] }
+    }
+
+    /// The operations get their names as the file is read.
+    pub(crate) fn replay(replay: Replay) -> Self {
+        Self {
+            kind: WorkloadKind::Replay(replay),
+            operations: vec![(String::new(), 1); OPERATIONS_MAX],
+        }
     }
 
     pub(crate) fn is_look_aside(&self) -> bool {

@@ -387,7 +387,7 @@ fn a_run_with_errors_or_a_missed_rate_gives_exit_code_3() {
         let out = DURATIONS.into_iter().map(run).find(|out| code(out) != 1).expect(&line);
         let stderr = String::from_utf8_lossy(&out.stderr);
         assert!(
-            code(&out) == 3 && stderr.contains("INVALID") && stderr.contains(why),
+            code(&out) == 3 && !stderr.contains("INVALID") && stderr.contains(why),
             "{line}: {stderr}"
         );
     }

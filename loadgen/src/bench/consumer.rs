@@ -16,6 +16,7 @@ use crate::link::LinkError;
 use crate::pool::{EVENTS_PER_POLL_MAX, LinkEventHandler, LinkPool, RECONNECT_DELAY_NANOS};
 use crate::protocol::{Answer, NestedResp, encode_command};
 use crate::slot_map::SlotMap;
+use crate::spread::Spread;
 use crate::target::ProtocolKind;
 use crate::workload::describe_mistake;
 
@@ -27,6 +28,7 @@ pub(super) struct Consumers<'a> {
     /// For each client of the pool, its number among the consumers of all threads.
     numbers: Vec<usize>,
     pool: LinkPool<NestedResp, ()>,
+    spread: Spread,
     tally: Tally,
     confirmed_subscriptions: usize,
     /// When to connect, and which client.
@@ -46,6 +48,7 @@ impl<'a> Consumers<'a> {
         let mut consumers = Self {
             plan,
             topics,
+            spread: Spread::new(slots.nodes().len()),
             pool: LinkPool::new(numbers.len(), slots, plan.handshake.clone())?,
             tally: Tally::of(plan, MeasurementWindow::NEVER),
             confirmed_subscriptions: 0,
@@ -93,7 +96,10 @@ impl<'a> Consumers<'a> {
         // Any node serves a subscriber, so subscribers are spread over the nodes.
         let number = scramble(self.numbers[client] as u64).to_le_bytes();
         let key = if self.topics.messaging.is_pubsub { &number } else { self.topic_of(client) };
-        let node = self.pool.slots.leader_of(key);
+        let node = match self.plan.target.protocol {
+            ProtocolKind::RespCluster => self.pool.slots.leader_of(key),
+            _ => self.spread.choose(self.numbers[client], clock::monotonic_nanos()).0,
+        };
         let known = self.pool.find_link(client, node);
         let link = known.unwrap_or_else(|| self.pool.add_link(client, node));
         self.request_messages(link);
@@ -196,6 +202,8 @@ impl LinkEventHandler for Consumers<'_> {
         self.reconnect_at(link, now + RECONNECT_DELAY_NANOS);
         if self.plan.target.protocol == ProtocolKind::RespCluster {
             self.pool.refresh_slot_map(address, now);
+        } else {
+            self.spread.on_failure(self.pool.node_of(link), now);
         }
         Ok(())
     }

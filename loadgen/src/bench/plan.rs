@@ -6,20 +6,24 @@ use std::time::Duration;
 use piccolo_client::{ClusterGuard, UNANSWERED_BYTES_MAX, UNANSWERED_MAX};
 
 use crate::clock::SECOND;
-use crate::keys::{KEY_DIGITS_DEFAULT, KeyDistribution, KeyFormatter};
+use crate::keys::{KEY_DIGITS_DEFAULT, KeyDistribution, KeyFormatter, scramble};
 use crate::mix::Op;
 use crate::protocol::HandshakeSettings;
 use crate::query;
 use crate::series::SeriesOutput;
 use crate::slot_map::{QUERY_TIMEOUT, SlotMap};
 use crate::target::{ProtocolKind, Target};
+use crate::thresholds::Thresholds;
 use crate::values::ValueSizeRange;
 use crate::workload::{TIMESTAMP_BYTES, Workload, WorkloadKind};
 
 /// The parameters of one benchmark run: its target, clients, operations, keys, length and rate.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
+    /// The first target.
     pub(crate) target: Target,
+    /// Further nodes or gateways of the same store.
+    pub(crate) other_targets: Vec<Target>,
     /// The password and the HTTP authority that each connection presents to the target.
     pub(crate) handshake: HandshakeSettings,
     /// The number of clients; in a cluster, each has a connection to every node.
@@ -47,6 +51,11 @@ pub(crate) struct Plan {
     /// A run that would otherwise wait forever stops after this many nanoseconds without an answer.
     pub(crate) answer_timeout_nanos: u64,
     pub(crate) series: SeriesOutput,
+    /// A client reconnects after so many requests.
+    pub(crate) requests_per_connection: Option<u64>,
+    /// Whether the report shows the joins, leaves and crashes of the cluster.
+    pub(crate) watches_cluster: bool,
+    pub(crate) thresholds: Thresholds,
 }
 
 /// The length of the measurement window.
@@ -59,6 +68,27 @@ pub(crate) enum RunLength {
 }
 
 impl Plan {
+    pub(crate) fn targets(&self) -> impl Iterator<Item = &Target> {
+        std::iter::once(&self.target).chain(&self.other_targets)
+    }
+
+    /// The targets, separated by spaces.
+    pub(crate) fn target_names(&self) -> String {
+        self.targets().map(Target::to_string).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Whether requests are sent on a schedule, regardless of replies.
+    pub(crate) fn is_open_loop(&self) -> bool {
+        self.requests_per_second.is_some() || matches!(self.workload.kind, WorkloadKind::Replay(_))
+    }
+
+    /// The plan for a later run of one command. With the same seed, that run would find the keys
+    /// that the first has written.
+    pub(crate) fn for_round(&self, round: u64) -> Self {
+        let offset = if round == 0 { 0 } else { scramble(round) % 1_000_000_000_000 };
+        Self { seed: self.seed.wrapping_add(offset), ..self.clone() }
+    }
+
     /// Checks what can be checked before anything is sent.
     ///
     /// # Errors
@@ -87,6 +117,12 @@ impl Plan {
     /// Checks that the target's protocol can carry the workload.
     pub(crate) fn check_protocol(&self) -> Result<(), String> {
         let target = &self.target;
+        let differs = |it: &&Target| (it.protocol, it.is_tls) != (target.protocol, target.is_tls);
+        if let Some(other) = self.other_targets.iter().find(differs) {
+            return Err(format!(
+                "{target} and {other} differ in their protocol: use one for all targets, or `loadgen compare`"
+            ));
+        }
         if !target.protocol.is_resp()
             && !matches!(self.workload.kind, WorkloadKind::KeyValue(_) | WorkloadKind::LookAside)
         {
@@ -140,22 +176,31 @@ impl Plan {
         query::call(node, &self.handshake, args, Duration::from_nanos(self.answer_timeout_nanos))
     }
 
-    /// Keeps a run that discovers addresses in the cluster at `address`, or in its replacement.
-    pub(crate) fn with_guard(&self, address: SocketAddr) -> Self {
+    /// Fails unless `address` accepts a connection and its login.
+    pub(crate) fn check_reachable(&self, address: SocketAddr) -> Result<(), String> {
+        let timeout = Duration::from_nanos(self.answer_timeout_nanos);
+        query::Connection::to(address, &self.handshake, timeout).map(drop).map_err(|error| {
+            format!("cannot connect to {address}: {error}; is the target running there?")
+        })
+    }
+
+    /// Keeps a run that discovers addresses in the cluster at `addresses`, or in its replacement.
+    pub(crate) fn with_guard(&self, addresses: &[SocketAddr]) -> Self {
         let mut plan = self.clone();
         if self.target.protocol == ProtocolKind::RespCluster
-            && !query::hides_cluster(address, &self.handshake, QUERY_TIMEOUT)
+            && !addresses.iter().any(|it| query::hides_cluster(*it, &self.handshake, QUERY_TIMEOUT))
         {
-            plan.handshake.guard = Some(ClusterGuard::new(vec![address.to_string()], None));
+            let addresses = addresses.iter().map(ToString::to_string).collect();
+            plan.handshake.guard = Some(ClusterGuard::new(addresses, None));
         }
         plan
     }
 
     /// The slot map. Only a cluster target is queried for it.
-    pub(crate) fn load_slot_map(&self, address: SocketAddr) -> Result<SlotMap, String> {
+    pub(crate) fn load_slot_map(&self, addresses: &[SocketAddr]) -> Result<SlotMap, String> {
         match self.target.protocol {
-            ProtocolKind::RespCluster => SlotMap::query(address, &self.handshake),
-            _ => Ok(SlotMap::with_first_node_as_leader(vec![address])),
+            ProtocolKind::RespCluster => SlotMap::query_any(addresses, &self.handshake),
+            _ => Ok(SlotMap::with_first_node_as_leader(addresses.to_vec())),
         }
     }
 }

@@ -1,20 +1,22 @@
 //! The report of a benchmark run, as a table or as JSON.
 
-use std::io::{self, Write};
+mod text;
 
 use hdrhistogram::Histogram;
-use piccolo_program::text::escaped;
 use piccolo_resp::client::ServerError;
-use piccolo_text::plural::count_phrase;
 use serde::Serialize;
 
 use super::plan::{Plan, RunLength};
+use super::replay::ReplaySummary;
 use super::tally::Tally;
 use super::threads::Measurements;
 use crate::clock::SECOND;
 use crate::error::LoadgenError;
+use crate::events::Event;
 use crate::keys::KeyDistribution;
 use crate::series::{TimeSeries, spectrum};
+use crate::thresholds::Checked;
+use crate::units::micros;
 use crate::workload::Messaging;
 
 /// What one run measured. Times are microseconds unless the name says otherwise.
@@ -50,6 +52,13 @@ pub(crate) struct Report {
     pub(crate) moved: u64,
     pub(crate) errors: ErrorCounts,
     pub(crate) by_operation: Vec<OperationLatencies>,
+    /// Of all operations that succeeded; `None` if there was none.
+    pub(crate) latency_us: Option<LatencyPercentiles>,
+    /// What happened to the cluster during the run.
+    pub(crate) events: Vec<Event>,
+    pub(crate) thresholds: Vec<Checked>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) replay: Option<ReplaySummary>,
     pub(crate) own_cpu_us_per_operation: f64,
     pub(crate) server_cpu_us_per_operation: Option<f64>,
     /// Signs that loadgen itself was the bottleneck: its CPU use, and how late it sent.
@@ -58,6 +67,12 @@ pub(crate) struct Report {
     pub(crate) valid: bool,
     /// Why the figures are not valid; empty if they are.
     pub(crate) reasons: Vec<String>,
+    /// The reason that makes a run `INVALID`: loadgen's own lag may have changed the result.
+    #[serde(skip)]
+    pub(crate) lag_warning: Option<String>,
+    /// The other reason: requests have failed, or the rate was missed.
+    #[serde(skip)]
+    pub(crate) shortfall: Option<String>,
     #[serde(skip)]
     pub(crate) series: TimeSeries,
 }
@@ -187,12 +202,14 @@ impl Report {
             lag_max_us: tally.send_lag.max(),
             crowded: tally.sends_delayed_by_full_pipelines,
         };
-        let reasons =
-            if plan.requests_per_second.is_some() { reasons(&generator) } else { Vec::new() };
+        let latency_us = measured.series.latency_us.clone();
+        let lag_warning = latency_us
+            .as_ref()
+            .and_then(|us| describe_lag(&tally.send_lag, us, tally.thread_load.cpu_percent));
         let mut report = Self {
-            target: plan.target.to_string(),
+            target: plan.target_names(),
             ratio: plan.workload.to_ratio_string(),
-            model: if plan.requests_per_second.is_some() { "open" } else { "closed" },
+            model: if plan.is_open_loop() { "open" } else { "closed" },
             rate: plan.requests_per_second,
             connections: plan.client_count,
             pipeline: plan.pipeline_depth,
@@ -213,23 +230,31 @@ impl Report {
                 .then(|| micros_per_operation(measured.server_cpu_nanos)),
             generator,
             valid: false,
-            reasons,
+            reasons: Vec::new(),
+            lag_warning,
+            shortfall: None,
+            latency_us,
+            events: measured.series.events.clone(),
+            thresholds: Vec::new(),
+            replay: None,
             series: measured.series.clone(),
         };
-        // A comparison shows only the first reason, which must not hide failed requests.
-        let at = if report.errors.has_failed_requests() { 0 } else { report.reasons.len() };
-        report.reasons.splice(at..at, report.describe_load_shortfall());
+        report.thresholds = plan.thresholds.check(&report);
+        report.shortfall = report.describe_load_shortfall(plan.thresholds.judges_errors());
+        report.reasons = report.shortfall.iter().chain(&report.lag_warning).cloned().collect();
         report.valid = report.reasons.is_empty();
         report
     }
 
-    /// Why the run fell short, if it did: an open loop missed its rate, or requests failed.
-    fn describe_load_shortfall(&self) -> Option<String> {
+    /// Why the run fell short, if it did: an open loop missed its rate, or requests failed
+    /// that no threshold judges.
+    fn describe_load_shortfall(&self, has_error_threshold: bool) -> Option<String> {
         let ErrorCounts { total, unsent, .. } = self.errors;
         let reached = self.operations_per_second;
         // A stall delays some sends; a rate that is too high delays most.
         let is_saturated = self.generator.crowded > self.operations / 2;
         match self.rate {
+            _ if has_error_threshold && total > 0 => None,
             // An outage also leaves requests unsent, and a lower rate would not help.
             _ if self.errors.has_failed_requests() => Some(self.errors.summary()),
             Some(rate)
@@ -246,102 +271,32 @@ impl Report {
     }
 
     /// Decides the exit code. `Runtime` if nothing succeeded, the target is gone, or a sequential
-    /// or `--requests` run is incomplete; `Invalid` for other errors or a missed rate.
+    /// or `--requests` run is incomplete; `Threshold` if one is missed; `Invalid` for other errors
+    /// or a missed rate.
     pub(crate) fn check_run_succeeded(&self, plan: &Plan) -> Result<(), LoadgenError> {
         plan.series.check_written()?;
+        if let Some(error) = self.replay.as_ref().and_then(|replay| replay.read_error.clone()) {
+            return Err(LoadgenError::Runtime(error));
+        }
         let errors = &self.errors;
         let has_gaps = plan.key_distribution == KeyDistribution::Sequence && errors.total > 0;
         let is_cut_short = matches!(plan.run_length, RunLength::Requests(_)) && errors.unsent > 0;
         if self.operations == 0 || has_gaps || is_cut_short || errors.target_gone {
             return Err(LoadgenError::Runtime(errors.summary()));
         }
-        self.describe_load_shortfall().map(LoadgenError::Invalid).map_or(Ok(()), Err)
+        if let Some(missed) = self.thresholds.iter().find(|threshold| !threshold.passed) {
+            return Err(LoadgenError::Threshold(format!("{} (--{})", missed.detail, missed.flag)));
+        }
+        self.shortfall.clone().map(LoadgenError::Invalid).map_or(Ok(()), Err)
     }
 
-    /// Prints the human-readable table.
-    pub(crate) fn print(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Self { target, ratio, connections, pipeline, threads, keys, .. } = self;
-        let (target, ratio) = (escaped(target), escaped(ratio));
-        writeln!(out, "target       {target}, {ratio}, {keys} keys {}", self.dist)?;
-        let connections = count_phrase(*connections, "connection", "connections");
-        let (threads, load) = (count_phrase(*threads, "thread", "threads"), self.describe_load());
-        writeln!(out, "load         {connections}, pipeline {pipeline}, {threads}, {load}")?;
-        writeln!(
-            out,
-            "throughput   {:.0} operations/s ({} in {:.2} s)",
-            self.operations_per_second, self.operations, self.seconds
-        )?;
-        self.print_errors(out)?;
-        writeln!(
-            out,
-            "{:12} {}",
-            "latency, us",
-            LATENCY_COLUMN_HEADINGS.map(|head| format!("{head:>9}")).join("")
-        )?;
-        for one in &self.by_operation {
-            print_latency_row(out, &one.operation, &one.latency_us)?;
-            if let Some(service) = &one.service_us {
-                print_latency_row(out, "  service", service)?;
-            }
+    /// The report as JSON, without the fields that describe generated requests.
+    pub(crate) fn to_replay_json(&self) -> serde_json::Value {
+        let mut json = serde_json::json!(self);
+        for name in ["ratio", "rate", "pipeline", "keys", "dist", "value_size", "seed"] {
+            json.as_object_mut().and_then(|fields| fields.remove(name));
         }
-        let server = self.server_cpu_us_per_operation;
-        let server = server.map_or(String::new(), |cpu| format!("server {cpu:.3}, "));
-        writeln!(
-            out,
-            "cpu us/op    {server}generator {:.3} (its busiest thread {:.0} %)",
-            self.own_cpu_us_per_operation, self.generator.busiest_thread_cpu_percent
-        )?;
-        for reason in &self.reasons {
-            writeln!(out, "INVALID      {}", escaped(reason))?;
-        }
-        Ok(())
-    }
-
-    /// The report's phrase for the loop: closed, or open with its rate and send lag.
-    fn describe_load(&self) -> String {
-        match self.rate {
-            None => "closed loop: a slow answer delays the next request".to_owned(),
-            Some(rate) => format!(
-                "open loop: {rate}/s scheduled; lag p99 {} us, max {} us",
-                self.generator.lag_p99_us, self.generator.lag_max_us
-            ),
-        }
-    }
-
-    /// Prints the error counts and the first error, after any misses, redirects and crowded sends.
-    fn print_errors(&self, out: &mut dyn Write) -> io::Result<()> {
-        let errors = &self.errors;
-        if self.misses + self.moved > 0 {
-            writeln!(out, "of these     {} misses, {} moved", self.misses, self.moved)?;
-        }
-        if self.generator.crowded > 0 {
-            let text = "waited for a free connection; raise -c or -P";
-            writeln!(out, "crowded      {} sends {text}", self.generator.crowded)?;
-        }
-        if errors.total + errors.disconnects == 0 {
-            return writeln!(out, "errors       0");
-        }
-        let undelivered = match errors.undelivered {
-            0 => String::new(),
-            count => format!(", {count} undelivered"),
-        };
-        writeln!(
-            out,
-            "errors       {}: {} refused, {} unknown, {} lost, {} unanswered, \
-             {} unsent{undelivered}; {} disconnects",
-            errors.total,
-            errors.refused,
-            errors.unknown,
-            errors.lost,
-            errors.unanswered,
-            errors.unsent,
-            errors.disconnects
-        )?;
-        let failed = self.by_operation.iter().filter(|one| one.errors > 0);
-        for OperationLatencies { operation, errors, .. } in failed {
-            writeln!(out, "failed       {errors} of {}", escaped(operation))?;
-        }
-        errors.first.as_ref().map_or(Ok(()), |it| writeln!(out, "first error  {}", escaped(it)))
+        json
     }
 }
 
@@ -350,15 +305,6 @@ pub(crate) fn miss_percentage<'a>(runs: impl IntoIterator<Item = &'a Report>) ->
     let add = |(misses, all), run: &Report| (misses + run.misses, all + run.operations);
     let (misses, all) = runs.into_iter().fold((0, 0), add);
     (misses > 0).then(|| format!("{:.1} %", 100.0 * misses as f64 / all as f64))
-}
-
-const LATENCY_COLUMN_HEADINGS: [&str; 7] = ["mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
-
-fn print_latency_row(out: &mut dyn Write, name: &str, p: &LatencyPercentiles) -> io::Result<()> {
-    let cells = [p.p50, p.p90, p.p99, p.p99_9, p.p99_99, p.max];
-    write!(out, "{:12} {:>9.1}", escaped(name), p.mean)?;
-    cells.iter().try_for_each(|cell| write!(out, "{cell:>9}"))?;
-    writeln!(out)
 }
 
 /// The length of the measurement: until the last answer, and at least as planned. A `--requests`
@@ -413,30 +359,36 @@ fn latencies_by_operation(plan: &Plan, tally: &Tally) -> Vec<OperationLatencies>
     requests.chain(plan.workload.messaging().map(deliveries)).collect()
 }
 
-/// The reasons why an open loop measured the generator rather than the target.
-fn reasons(generator: &GeneratorSaturation) -> Vec<String> {
-    let mut reasons = Vec::new();
-    if generator.lag_p99_us > SEND_LAG_P99_US_MAX {
-        let lag = generator.lag_p99_us;
-        reasons.push(format!(
-            "1 % of the sends were {lag} us late or more because loadgen lagged \
-             (limit {SEND_LAG_P99_US_MAX} us): lower --rate, or give -t more threads and cores"
-        ));
-    }
-    if generator.busiest_thread_cpu_percent > GENERATOR_CPU_PERCENT_MAX {
-        let cpu = generator.busiest_thread_cpu_percent;
-        reasons.push(format!(
-            "the generator's busiest thread used {cpu:.0} % of a core, more than \
-             {GENERATOR_CPU_PERCENT_MAX} %: give -t more threads, or lower --rate"
-        ));
-    }
-    reasons
+/// Why an open loop has partly measured loadgen itself, if so. A latency includes the lag.
+fn describe_lag(
+    send_lag: &Histogram<u64>,
+    latency_us: &LatencyPercentiles,
+    cpu_percent: f64,
+) -> Option<String> {
+    let percentiles = [("p50", 0.5, latency_us.p50), ("p99", 0.99, latency_us.p99)];
+    let (name, lag, latency) = percentiles.into_iter().find_map(|(name, quantile, latency)| {
+        let lag = send_lag.value_at_quantile(quantile);
+        (lag > SEND_LAG_US_MAX && lag > latency / LAG_SHARE_DIVISOR).then_some((name, lag, latency))
+    })?;
+    let advice = match cpu_percent {
+        cpu if cpu > GENERATOR_CPU_PERCENT_MAX => {
+            format!(
+                "a thread used {cpu:.0} % of a core, so give -t more threads, or lower the rate"
+            )
+        }
+        _ => {
+            "its threads had to wait for a core, so run it on a machine with free cores".to_owned()
+        }
+    };
+    let [lag, latency] = [lag, latency].map(|us| micros(us as f64));
+    Some(format!("loadgen sent late, by up to {lag} of the {latency} at {name}: {advice}"))
 }
 
 /// The fraction of `--rate` below which the rate counts as missed.
 const ACHIEVED_RATE_FRACTION_MIN: f64 = 0.9;
-/// Maximum p99 of the generator's own send lag.
-const SEND_LAG_P99_US_MAX: u64 = 1000;
+/// loadgen's lag counts if it is above this time, and above this part of the latency.
+const SEND_LAG_US_MAX: u64 = 1000;
+const LAG_SHARE_DIVISOR: u64 = 10;
 /// Above this CPU use, a thread may have been too busy to send on time.
 const GENERATOR_CPU_PERCENT_MAX: f64 = 90.0;
 
@@ -444,19 +396,21 @@ const GENERATOR_CPU_PERCENT_MAX: f64 = 90.0;
 mod tests {
     use super::*;
 
-    fn generator(lag_p99_us: u64, busiest_thread_cpu_percent: f64) -> GeneratorSaturation {
-        GeneratorSaturation {
-            busiest_thread_cpu_percent,
-            lag_p99_us,
-            lag_max_us: 90_000,
-            ..GeneratorSaturation::default()
+    /// The warning for a run in which 2 % of the sends have this lag.
+    fn warning(lag_us: u64, p99_us: u64, cpu_percent: f64) -> Option<String> {
+        let [mut lag, mut latency] = [(); 2].map(|()| crate::series::latency_histogram());
+        for (histogram, slowest) in [(&mut lag, lag_us), (&mut latency, p99_us)] {
+            histogram.record_n(50, 98).unwrap();
+            histogram.record_n(slowest, 2).unwrap();
         }
+        describe_lag(&lag, &LatencyPercentiles::of(&latency), cpu_percent)
     }
 
     #[test]
-    fn a_generator_that_is_late_or_busy_makes_the_figures_invalid() {
-        assert!(reasons(&generator(1000, 90.0)).is_empty());
-        assert!(reasons(&generator(1001, 10.0))[0].contains("1001 us late"));
-        assert!(reasons(&generator(1, 90.5))[0].contains("more than 90 %"));
+    fn only_a_lag_that_could_change_the_result_makes_it_invalid() {
+        assert_eq!(warning(1000, 1100, 99.0), None);
+        assert_eq!(warning(20_000, 1_700_000, 9.0), None);
+        assert!(warning(2000, 4000, 9.0).unwrap().contains("2 ms of the 4 ms at p99: its threads"));
+        assert!(warning(2000, 4000, 95.0).unwrap().contains("give -t more threads"));
     }
 }

@@ -94,8 +94,8 @@ struct SimultaneousAnswers {
 
 impl Tally {
     pub(super) fn of(plan: &Plan, window: MeasurementWindow) -> Self {
-        let Plan { workload, requests_per_second, .. } = plan;
-        let tally = Self::new(window, requests_per_second.is_some(), workload.operations.len());
+        let workload = &plan.workload;
+        let tally = Self::new(window, plan.is_open_loop(), workload.operations.len());
         Self {
             is_messaging: workload.messaging().is_some(),
             is_look_aside: workload.is_look_aside(),
@@ -174,6 +174,14 @@ impl Tally {
             self.unrecorded_answers.scheduled_at = request.scheduled_at;
         }
         self.unrecorded_answers.count_by_op[request.op as usize] += 1;
+    }
+
+    /// As [`Self::record`], for a command that waits by design. That wait is no latency of the
+    /// target, so it stays out of the time series.
+    pub(super) fn record_blocking(&mut self, request: &InFlight, answer: Answer<'_>, now: u64) {
+        let series = self.series.take_if(|_| answer.is_success());
+        self.record(request, answer, now);
+        self.series = self.series.take().or(series);
     }
 
     /// Records a message that a consumer got at `now`.

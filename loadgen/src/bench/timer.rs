@@ -4,8 +4,9 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
+use mio::event::Event;
 use mio::unix::SourceFd;
-use mio::{Interest, Registry, Token};
+use mio::{Events, Interest, Registry, Token};
 
 /// A one-shot timer.
 #[derive(Debug)]
@@ -38,3 +39,11 @@ impl Timer {
         self.system.poll_timeout().map_or(nanos_max, |left| nanos_max.min(left.as_nanos() as u64))
     }
 }
+
+/// Filters out the timer's events, which only wake the poll.
+pub(super) fn link_events(events: &Events) -> impl Iterator<Item = &Event> {
+    events.iter().filter(|event| event.token() != TIMER_TOKEN)
+}
+
+/// The timer's token. A link's token is its index.
+pub(super) const TIMER_TOKEN: Token = Token(usize::MAX);

@@ -1,21 +1,25 @@
 //! One worker thread of a benchmark: its clients, their links, and its event loop.
 
+mod connections;
+
 use std::sync::atomic::Ordering;
 
-use mio::event::Event;
-use mio::{Events, Token};
+use mio::Events;
+
+use connections::client_number;
 
 use super::generator::Generator;
 use super::plan::{Plan, RunLength};
 use super::tally::{InFlight, MeasurementWindow, Tally};
 use super::threads::{RunState, Start, Task};
-use super::timer::Timer;
+use super::timer::{TIMER_TOKEN, Timer, link_events};
 use crate::clock::{self, MILLISECOND, SECOND};
 use crate::link::LinkError;
 use crate::pool::{EVENTS_PER_POLL_MAX, LinkEventHandler, LinkPool, RECONNECT_DELAY_NANOS};
 use crate::protocol::Answer;
 use crate::schedule::OpenLoopSchedule;
 use crate::slot_map::SlotMap;
+use crate::spread::Spread;
 use crate::target::ProtocolKind;
 use crate::workload::{WorkloadKind, describe_mistake};
 
@@ -29,6 +33,11 @@ pub(super) struct Worker<'a, G: Generator> {
     timer: Timer,
     /// Requests without an answer, for each client. A client has its own pipeline.
     client_in_flight: Vec<u32>,
+    /// The requests that each client may still send before it reconnects.
+    client_requests_left: Vec<u64>,
+    /// The target that each client uses, unless it routes by slot.
+    client_targets: Vec<usize>,
+    spread: Spread,
     generator: G,
     /// The next requests of the operations that one read has advanced.
     follow_ups: Vec<InFlight>,
@@ -47,6 +56,8 @@ pub(super) struct Worker<'a, G: Generator> {
     has_room_since: Option<u64>,
     /// Clients with scheduled requests to flush.
     clients_to_flush: Vec<usize>,
+    /// Clients whose connections have had all their requests.
+    clients_to_reconnect: Vec<usize>,
     /// When to reconnect, and which link.
     pending_reconnects: Vec<(u64, usize)>,
 }
@@ -60,6 +71,8 @@ impl<'a, G: Generator> Worker<'a, G> {
         generator: G,
     ) -> Result<Self, String> {
         let share = (plan.client_count + thread_index) / plan.thread_count;
+        let spread = Spread::new(slots.nodes().len());
+        let target_of = |client| spread.choose(client_number(plan, thread_index, client), 0).0;
         let pool = LinkPool::new(share, slots, plan.handshake.clone())?;
         let timer = Timer::new(pool.registry(), TIMER_TOKEN).map_err(|error| error.to_string())?;
 
@@ -69,6 +82,9 @@ impl<'a, G: Generator> Worker<'a, G> {
             pool,
             timer,
             client_in_flight: vec![0; share],
+            client_requests_left: vec![plan.requests_per_connection.unwrap_or(u64::MAX); share],
+            client_targets: (0..share).map(target_of).collect(),
+            spread,
             generator,
             follow_ups: Vec::new(),
             mistake: None,
@@ -79,10 +95,11 @@ impl<'a, G: Generator> Worker<'a, G> {
             next_client: 0,
             has_room_since: Some(0),
             clients_to_flush: Vec::new(),
+            clients_to_reconnect: Vec::new(),
             pending_reconnects: Vec::new(),
         };
         for client in 0..share {
-            for node in 0..worker.pool.slots.nodes().len() {
+            for node in worker.nodes_of(client) {
                 worker.find_or_connect_link(client, node);
             }
         }
@@ -130,7 +147,7 @@ impl<'a, G: Generator> Worker<'a, G> {
 
     fn run_event_loop(&mut self, state: &RunState) -> Result<(), String> {
         let mut events = Events::with_capacity(EVENTS_PER_POLL_MAX);
-        let mut last_answer_at = clock::monotonic_nanos();
+        let (mut last_answer_at, mut next_stall_check_at) = (clock::monotonic_nanos(), 0);
         while !state.has_failed.load(Ordering::Relaxed) {
             let now = clock::monotonic_nanos();
             self.tally.in_series(|series| series.advance(now));
@@ -139,11 +156,16 @@ impl<'a, G: Generator> Worker<'a, G> {
                 self.tally.open_connections = up.count() as u64;
                 break;
             }
+            if now >= next_stall_check_at {
+                next_stall_check_at = now + RECONNECT_DELAY_NANOS;
+                self.leave_stalled_targets(now)?;
+            }
             if self.has_timed_out(now, last_answer_at) {
                 self.tally.keep_first_error("the target stopped replying");
                 break;
             }
             if self.has_more_to_send(now) {
+                self.renew_connections(now);
                 self.send_scheduled_requests(now)?;
             }
             self.reconnect(now)?;
@@ -186,6 +208,9 @@ impl<'a, G: Generator> Worker<'a, G> {
         self.in_flight -= count as usize;
         if count > 0 {
             self.has_room_since.get_or_insert(now);
+            if self.client_requests_left[client] == 0 && self.client_in_flight[client] == 0 {
+                self.clients_to_reconnect.push(client);
+            }
         }
     }
 
@@ -211,9 +236,7 @@ impl<'a, G: Generator> Worker<'a, G> {
     /// Closed loop: queues requests, without flushing, until the pipeline is full or the run is
     /// over.
     fn fill_pipeline(&mut self, client: usize, now: u64) {
-        while self.client_in_flight[client] < self.plan.pipeline_depth
-            && self.is_within_run_limits(now)
-        {
+        while self.has_room(client) && self.is_within_run_limits(now) {
             self.queue_next_request(client, now, now);
         }
     }
@@ -250,6 +273,7 @@ impl<'a, G: Generator> Worker<'a, G> {
         }
         let (op, key) = self.generator.next_operation();
         self.client_in_flight[client] += 1;
+        self.client_requests_left[client] -= 1;
         self.in_flight += 1;
         self.enqueue_to_key_leader(
             client,
@@ -264,7 +288,7 @@ impl<'a, G: Generator> Worker<'a, G> {
             ProtocolKind::RespCluster => {
                 self.pool.slots.leader_of(self.generator.routing_key(&request))
             }
-            _ => 0,
+            _ => self.client_targets[client],
         };
         let link = self.find_or_connect_link(client, node);
         self.pool.links[link]
@@ -320,14 +344,18 @@ impl<'a, G: Generator> Worker<'a, G> {
         Ok(())
     }
 
+    #[inline]
+    fn has_room(&self, client: usize) -> bool {
+        self.client_in_flight[client] < self.plan.pipeline_depth
+            && self.client_requests_left[client] > 0
+    }
+
     /// The next client, round-robin, whose pipeline is not full.
     fn next_free_client(&mut self) -> Option<usize> {
         let count = self.client_in_flight.len();
         let has_capacity = self.in_flight < count * self.plan.pipeline_depth as usize;
         let turns = (0..count).map(|step| (self.next_client + step) % count);
-        let found = turns
-            .filter(|_| has_capacity)
-            .find(|client| self.client_in_flight[*client] < self.plan.pipeline_depth)?;
+        let found = turns.filter(|_| has_capacity).find(|client| self.has_room(*client))?;
         self.next_client = (found + 1) % count;
         Some(found)
     }
@@ -346,22 +374,6 @@ impl<'a, G: Generator> Worker<'a, G> {
         if let Err(error) = self.pool.links[link].flush() {
             self.tally.keep_first_error(&error.to_string());
         }
-    }
-
-    /// Reconnects the links whose delay has passed. In a closed loop, refills their clients'
-    /// pipelines.
-    fn reconnect(&mut self, now: u64) -> Result<(), String> {
-        while let Some(at) = self.pending_reconnects.iter().position(|(due, _)| *due <= now) {
-            let (_, link) = self.pending_reconnects.swap_remove(at);
-            if let Err(error) = self.pool.connect(link) {
-                self.on_link_error(link, &error.into())?;
-                continue;
-            }
-            if self.schedule.is_none() {
-                self.fill_pipeline(self.pool.client_of(link), now);
-            }
-        }
-        Ok(())
     }
 
     /// Ends the run: closes all links, records their pending requests as timed out, and counts the
@@ -452,9 +464,12 @@ impl<G: Generator> LinkEventHandler for Worker<'_, G> {
             completed += 1;
         });
         self.on_requests_completed(self.pool.client_of(link), completed, now);
-        self.pending_reconnects.push((now + RECONNECT_DELAY_NANOS, link));
         if self.plan.target.protocol == ProtocolKind::RespCluster {
+            self.pending_reconnects.push((now + RECONNECT_DELAY_NANOS, link));
             self.pool.refresh_slot_map(address, now);
+        } else {
+            self.spread.on_failure(self.pool.node_of(link), now);
+            self.move_client(self.pool.client_of(link), now, RECONNECT_DELAY_NANOS);
         }
         Ok(())
     }
@@ -470,12 +485,5 @@ fn find_mistake(plan: &Plan, op: u8, error: &[u8]) -> Option<String> {
     Some(format!("{}: {}", plan.target, describe_mistake(name, error)?))
 }
 
-/// Filters out the timer's events, which only wake the poll.
-fn link_events(events: &Events) -> impl Iterator<Item = &Event> {
-    events.iter().filter(|event| event.token() != TIMER_TOKEN)
-}
-
-/// The timer's token. A link's token is its index.
-const TIMER_TOKEN: Token = Token(usize::MAX);
 /// How long connecting may take, in nanoseconds.
 pub(super) const CONNECT_TIMEOUT_NANOS: u64 = 10 * SECOND;

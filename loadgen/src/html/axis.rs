@@ -63,7 +63,7 @@ fn round_step(max: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::html::text::quantity;
+    use crate::units::quantity;
 
     fn labels(axis: Axis) -> String {
         axis.ticks.into_iter().map(|(_, label)| label).collect::<Vec<_>>().join(" ")

@@ -5,10 +5,10 @@ use piccolo_text::plural::count_phrase;
 use super::bars::{self, Bar, BarChart};
 use super::environment::Environment;
 use super::run::describe_load;
-use super::text::{micros, quantity};
 use super::{latency, page, timeline};
 use crate::bench::report::Report;
 use crate::compare::{Comparison, MedianAndRange, TargetResults};
+use crate::units::{micros, quantity};
 
 pub(super) fn page(comparison: &Comparison, environment: &Environment) -> String {
     let shown = comparison.targets.iter().map(|one| (&one.name[..], &run_to_show(one).series));
@@ -22,7 +22,7 @@ pub(super) fn page(comparison: &Comparison, environment: &Environment) -> String
         if warnings.is_empty() {
             String::new()
         } else {
-            page::banner(false, "Invalid runs", &warnings)
+            page::banner(false, "Failed or invalid runs", &warnings)
         },
         page::row(bar_charts(comparison).iter().map(BarChart::render)),
         format!(
@@ -30,7 +30,7 @@ pub(super) fn page(comparison: &Comparison, environment: &Environment) -> String
              throughput, or with the most errors if any had errors.</p>",
             describe_bars(comparison)
         ),
-        timeline::render(&timelines),
+        timeline::render(&timelines, &[]),
         latency::by_percentile(shown.map(|(name, run)| (name, &run.spectrum[..]))),
         page::table(
             "Median [minimum..maximum] of the runs, and of their ratios by round",
@@ -58,7 +58,9 @@ fn title(comparison: &Comparison) -> String {
 fn describe_bars(comparison: &Comparison) -> String {
     let plural = if comparison.interleaved { "interleaved runs" } else { "runs" };
     let runs = count_phrase(comparison.targets[0].runs.len(), "run", plural);
-    format!("Bars: median of {runs}. Whiskers: range. In parentheses: ratio to the first bar.")
+    format!(
+        "Bars: median of {runs}. Whiskers: range. In parentheses: median ratio to the first bar by round."
+    )
 }
 
 /// The run with the most errors, so that no failure is hidden, or else the median one.
@@ -105,10 +107,11 @@ fn bar(
     label: fn(f64) -> String,
 ) -> Bar {
     let (target, first) = (&comparison.targets[index], &comparison.targets[0]);
-    let [value, first] =
-        [target, first].map(|one| MedianAndRange::of(one.runs.iter().filter_map(of).collect()));
-    // The median of the rounds' ratios, as in the table, could contradict the lengths of the bars.
-    let ratio = value.median / first.median;
+    let value = MedianAndRange::of(target.runs.iter().filter_map(of).collect());
+    // As in the table: noise that affects a whole round does not change its ratio.
+    let rounds = target.runs.iter().zip(&first.runs);
+    let ratios = rounds.filter_map(|(run, first)| Some(of(run)? / of(first)?));
+    let ratio = MedianAndRange::of(ratios.collect()).median;
     let label = match (value.median.is_finite(), index > 0 && ratio.is_finite()) {
         (false, _) => "not measured".to_owned(),
         (true, false) => label(value.median),

@@ -2,8 +2,8 @@
 
 use super::axis::Axis;
 use super::lines::{Line, LineChart, values};
-use super::text::micros;
 use crate::bench::report::LatencyPercentiles;
+use crate::units::micros;
 
 /// The headings of [`cells`].
 pub(super) const HEADINGS: [&str; 5] = ["p50", "p90", "p99", "p99.9", "max"];

@@ -33,6 +33,8 @@ pub(super) enum Mark {
     Gap { from: f64, to: f64, label: String },
     /// A cross on the axis.
     Errors { at: f64, label: String },
+    /// A vertical line, and a bar for its duration in a row with its label.
+    Event { from: f64, to: f64, label: String, row: usize },
     /// A vertical line.
     Rule { at: f64, label: String },
 }
@@ -127,6 +129,20 @@ impl LineChart {
                 self.x.percent(*at),
                 escape(label)
             ),
+            Mark::Event { from, to, label, row } => {
+                let (x, y) = (self.x.percent(*from), 18 * *row as i64);
+                let (width, label) = (self.x.percent(*to).min(100.0) - x, escape(label));
+                let (dx, anchor) = if x < 75.0 { (4, "start") } else { (-4, "end") };
+                format!(
+                    "<line class=\"rule\" x1=\"{x:.2}%\" x2=\"{x:.2}%\" y1=\"{}\" y2=\"100%\"/>\
+                     <rect class=\"event\" x=\"{x:.2}%\" width=\"{width:.2}%\" y=\"{}\" height=\"3\"/>\
+                     <text class=\"strong halo\" x=\"{x:.2}%\" dx=\"{dx}\" y=\"{}\" \
+                     text-anchor=\"{anchor}\">{label}</text>",
+                    y - 16,
+                    y - 2,
+                    y - 6
+                )
+            }
             Mark::Rule { at, label } => {
                 let x = self.x.percent(*at);
                 let label = label_above(x, label);

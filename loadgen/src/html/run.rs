@@ -3,9 +3,11 @@
 use piccolo_text::plural::count_phrase;
 
 use super::environment::Environment;
-use super::text::{count, micros, quantity};
 use super::{latency, page, timeline};
+use crate::bench::replay::ReplaySummary;
 use crate::bench::report::{ErrorCounts, Report, miss_percentage};
+use crate::events::Event;
+use crate::units::{count, micros, quantity};
 
 pub(super) fn page(run: &Report, environment: &Environment) -> String {
     let [p50, _, p99, ..] = latency::cells(run.series.latency_us.as_ref());
@@ -24,16 +26,42 @@ pub(super) fn page(run: &Report, environment: &Environment) -> String {
         [&[one.operation.clone(), count(one.count)], &cells[..]].concat()
     });
     let head = [&["operation", "succeeded"], &latency::HEADINGS[..]].concat();
+    let replay = run.replay.iter().flat_map(ReplaySummary::lines);
     let blocks = [
-        if run.valid { String::new() } else { page::banner(false, "Invalid run", &run.reasons) },
+        banners(run),
         page::tiles(&figures),
+        page::list(
+            "Replay",
+            &replay.map(|(name, text)| format!("{name}: {text}")).collect::<Vec<_>>(),
+        ),
+        page::table(
+            "Cluster events",
+            &Event::HEADINGS,
+            run.events.iter().map(|it| it.cells().into()),
+        ),
         failure_table(&run.errors),
-        timeline::render(&[("all operations", &run.series.points)]),
+        timeline::render(&[("all operations", &run.series.points)], &run.events),
         latency::by_percentile(operations.map(|one| (&one.operation[..], &one.spectrum[..]))),
         page::table("Operations", &head, rows),
     ];
     let title = format!("Benchmark of {}", run.target);
     page::document(&title, &describe_load(run), &blocks, environment)
+}
+
+fn banners(run: &Report) -> String {
+    let failure = |heading, why: &Option<String>| {
+        why.as_ref().map(|why| page::banner(false, heading, std::slice::from_ref(why)))
+    };
+    let shortfall =
+        if run.errors.has_failed_requests() { "Requests failed" } else { "Rate missed" };
+    let thresholds =
+        [(false, "Missed thresholds"), (true, "Passed thresholds")].map(|(passed, heading)| {
+            let such = run.thresholds.iter().filter(|threshold| threshold.passed == passed);
+            let details: Vec<_> = such.map(|threshold| threshold.detail.clone()).collect();
+            (!details.is_empty()).then(|| page::banner(passed, heading, &details))
+        });
+    let failures = [failure(shortfall, &run.shortfall), failure("Invalid run", &run.lag_warning)];
+    failures.into_iter().chain(thresholds).flatten().collect()
 }
 
 /// Accounts for every failed request. The timeline lacks those that were never sent.
@@ -53,8 +81,12 @@ fn failure_table(errors: &ErrorCounts) -> String {
 
 /// The workload and its rate, in one line.
 pub(super) fn describe_load(run: &Report) -> String {
+    if let Some(ReplaySummary { file, speed, .. }) = &run.replay {
+        return format!("replay of {file} at speed {speed}");
+    }
     let open = |rate| format!("open loop at {}/s", count(rate));
-    format!("{}; {}", describe_workload(run), run.rate.map_or("closed loop".to_owned(), open))
+    let pace = run.rate.map_or("closed loop".to_owned(), open);
+    format!("{}; {pace}; seed {}", describe_workload(run), run.seed)
 }
 
 pub(super) fn describe_workload(run: &Report) -> String {

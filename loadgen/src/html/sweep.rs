@@ -4,9 +4,9 @@ use super::axis::Axis;
 use super::environment::Environment;
 use super::lines::{Line, LineChart, Mark, values};
 use super::run::describe_workload;
-use super::text::{count, micros, quantity};
 use super::{latency, page, timeline};
 use crate::sweep::result::{Limit, Step, Sweep};
+use crate::units::{count, micros, quantity};
 
 pub(super) fn page(sweep: &Sweep, environment: &Environment) -> String {
     let heading = match (sweep.knee, sweep.limit) {
@@ -26,7 +26,7 @@ pub(super) fn page(sweep: &Sweep, environment: &Environment) -> String {
         page::row(charts_by_rate(sweep)),
         page::table("Steps", &head, sweep.steps.iter().map(table_row)),
         latency::by_percentile(shown.iter().map(|(name, run)| (&name[..], &run.spectrum[..]))),
-        timeline::render(&timelines),
+        timeline::render(&timelines, &[]),
     ];
     let load = sweep.steps.first().map(|step| describe_workload(&step.run)).unwrap_or_default();
     page::document(&format!("Rate sweep of {}", sweep.target), &load, &blocks, environment)

@@ -1,10 +1,11 @@
-//! Throughput and latency over time, with gaps and errors marked.
+//! Throughput and latency over time, with gaps, errors and the events of the cluster marked.
 
 use super::axis::Axis;
 use super::lines::{Line, LineChart, Mark, values};
-use super::text::{count, micros, quantity, seconds};
 use super::{latency, page};
+use crate::events::Event;
 use crate::series::Point;
+use crate::units::{count, micros, quantity, seconds};
 
 /// In a gap, throughput is below this fraction of the usual. It need not be zero, because the
 /// slots of other nodes are served during a failover.
@@ -13,6 +14,8 @@ const GAP_THROUGHPUT_FRACTION: f64 = 0.1;
 const GAP_SECONDS_MIN: f64 = 0.29;
 /// A gap would usually have this many replies, so the pauses of a low `--rate` are no gaps.
 const GAP_REPLIES_MIN: f64 = 10.0;
+/// The labels of consecutive events take turns in so many rows, so that they do not overlap.
+const EVENT_LABEL_ROWS: usize = 4;
 /// Maximum rows in the table of gaps and errors. The charts show all.
 const EVENTS_MAX: usize = 30;
 
@@ -20,7 +23,7 @@ const EVENTS_MAX: usize = 30;
 pub(super) type Timeline<'a> = (&'a str, &'a [Point]);
 
 /// The charts, and the table of gaps and errors. Of several timelines, only p99 is drawn.
-pub(super) fn render(timelines: &[Timeline<'_>]) -> String {
+pub(super) fn render(timelines: &[Timeline<'_>], events: &[Event]) -> String {
     let length = timelines.iter().map(|(_, points)| span(points).1).fold(0.0, f64::max);
     let middle = |point: &Point| point.start_seconds + point.seconds / 2.0;
     let (mut rates, mut latencies, mut hits) = (Vec::new(), Vec::new(), Vec::new());
@@ -41,7 +44,7 @@ pub(super) fn render(timelines: &[Timeline<'_>]) -> String {
         x: Axis::up_to(length, seconds),
         y: Axis::linear(values(&rates), quantity),
         lines: rates,
-        marks: marks(timelines),
+        marks: marks(timelines, events),
     };
     let mut charts = throughput.render();
     let latency = LineChart {
@@ -78,13 +81,18 @@ fn gaps(points: &[Point]) -> impl Iterator<Item = &[Point]> {
         .filter(move |gap| duration(gap) >= seconds_min)
 }
 
-/// Only the longest gap has a label, because labels of neighbors would overlap.
-fn marks(timelines: &[Timeline<'_>]) -> Vec<Mark> {
+/// Only the longest gap has a label, because labels of neighbors would overlap. An event's
+/// label takes its place.
+fn marks(timelines: &[Timeline<'_>], events: &[Event]) -> Vec<Mark> {
     let mut all_gaps: Vec<_> = timelines.iter().flat_map(|(_, points)| gaps(points)).collect();
     all_gaps.sort_by(|one, other| duration(other).total_cmp(&duration(one)));
     let gaps = all_gaps.into_iter().enumerate().map(|(rank, gap)| {
         let (from, to) = span(gap);
-        let label = if rank == 0 { format!("{} gap", seconds(to - from)) } else { String::new() };
+        let label = if rank == 0 && events.is_empty() {
+            format!("{} gap", seconds(to - from))
+        } else {
+            String::new()
+        };
         Mark::Gap { from, to, label }
     });
     let failed = timelines.iter().flat_map(|(_, points)| *points).filter(|point| point.errors > 0);
@@ -92,7 +100,13 @@ fn marks(timelines: &[Timeline<'_>]) -> Vec<Mark> {
         at: point.start_seconds + point.seconds / 2.0,
         label: format!("{} failed", count(point.errors)),
     });
-    gaps.chain(errors).collect()
+    let events = events.iter().enumerate().map(|(number, event)| Mark::Event {
+        from: event.start_seconds,
+        to: event.start_seconds + event.seconds,
+        label: event.name(),
+        row: number % EVENT_LABEL_ROWS,
+    });
+    gaps.chain(errors).chain(events).collect()
 }
 
 fn event_table(timelines: &[Timeline<'_>]) -> String {

@@ -1,8 +1,8 @@
 //! The report of `loadgen verify`.
 
 use super::environment::Environment;
-use super::text::count;
 use super::{latency, page, timeline};
+use crate::units::count;
 use crate::verify::findings::Findings;
 use crate::verify::verdict::Verdict;
 
@@ -22,7 +22,7 @@ pub(super) fn page(verdict: &Verdict, environment: &Environment) -> String {
             ("Failed requests", count(series.points.iter().map(|point| point.errors).sum())),
             ("Longest gap", timeline::longest_gap(&series.points)),
         ]),
-        timeline::render(&[("all requests", &series.points)]),
+        timeline::render(&[("all requests", &series.points)], &[]),
         model_table(verdict),
         latency::by_percentile([("all requests", &series.spectrum[..])]),
         page::list("Notes and first errors", &total.notes),

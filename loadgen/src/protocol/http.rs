@@ -14,6 +14,12 @@ pub(crate) struct Http {
     common_headers: Vec<u8>,
 }
 
+impl Http {
+    pub(crate) fn get_request(&self, path: &str) -> Vec<u8> {
+        [format!("GET {path} HTTP/1.1\r\n").as_bytes(), &self.common_headers, b"\r\n"].concat()
+    }
+}
+
 impl Protocol for Http {
     fn new(setup: &HandshakeSettings) -> Self {
         let authorization = match (&setup.user, setup.password.as_deref()) {

@@ -10,9 +10,8 @@ use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request}
 /// a frame.
 #[derive(Debug)]
 pub(crate) struct NativeProtocol {
-    /// The password and client name for the handshake, kept for reconnects.
-    greeting: Greeting,
-    user: Vec<u8>,
+    /// Kept for reconnects.
+    setup: HandshakeSettings,
     /// The client's protocol state machine, which buffers requests and decodes replies.
     conversation: Conversation,
     /// Kept apart from the requests, which may have to wait for the reply to it.
@@ -23,11 +22,10 @@ pub(crate) struct NativeProtocol {
 
 impl Protocol for NativeProtocol {
     fn new(setup: &HandshakeSettings) -> Self {
-        let password = setup.password.clone().unwrap_or_default().into_bytes();
-        let greeting = Greeting { password, name: "loadgen".to_owned(), pieces: false };
-        let user = setup.user.clone().unwrap_or_default().into_bytes();
-        let (conversation, hello) = start_conversation(&user, &greeting);
-        Self { greeting, user, conversation, hello, encode_error: None }
+        let mut conversation = new_conversation(setup);
+        let hello = conversation.output().to_vec();
+        conversation.sent(hello.len());
+        Self { setup: setup.clone(), conversation, hello, encode_error: None }
     }
 
     fn write_handshake(&mut self, out: &mut Vec<u8>) {
@@ -64,7 +62,7 @@ impl Protocol for NativeProtocol {
     }
 
     fn reset(&mut self) {
-        (self.conversation, self.hello) = start_conversation(&self.user, &self.greeting);
+        *self = Self { encode_error: self.encode_error.take(), ..Self::new(&self.setup) };
     }
 
     /// Consumes all of `input`: the conversation buffers an incomplete frame itself.
@@ -98,11 +96,11 @@ impl Protocol for NativeProtocol {
     }
 }
 
-fn start_conversation(user: &[u8], greeting: &Greeting) -> (Conversation, Vec<u8>) {
-    let mut conversation = Conversation::for_user(user, greeting.clone());
-    let hello = conversation.output().to_vec();
-    conversation.sent(hello.len());
-    (conversation, hello)
+/// A conversation whose output starts with the hello.
+pub(crate) fn new_conversation(setup: &HandshakeSettings) -> Conversation {
+    let password = setup.password.clone().unwrap_or_default().into_bytes();
+    let greeting = Greeting { password, name: "loadgen".to_owned(), pieces: false };
+    Conversation::for_user(setup.user.as_deref().unwrap_or_default().as_bytes(), greeting)
 }
 
 /// Converts an answer of the native protocol to loadgen's own. An entry without its value, or an

@@ -7,6 +7,7 @@ use std::thread::{self, JoinHandle};
 use super::history::History;
 use super::{Interval, LATENCY_MICROS_MAX, SeriesWriter, TICK_NANOS, TimeSeries};
 use crate::clock;
+use crate::events::{Tracker, Watch};
 
 /// Maximum ticks that wait for the collector; then the workers wait.
 const QUEUED_TICKS_MAX: usize = 4096;
@@ -34,17 +35,22 @@ impl Collector {
         };
         let recorders = (0..thread_count).map(recorder).collect();
         let collect = move || {
-            let mut history = History::new();
+            let (mut history, mut tracker) = (History::new(), Tracker::default());
+            let watch = writer.as_mut().and_then(|writer| writer.cluster.take()).map(Watch::start);
             merge_ticks(&receiver, thread_count, |tick| {
+                for (at, members) in watch.iter().flat_map(Watch::take) {
+                    tracker.observe(at.saturating_sub(start), members);
+                }
+                tracker.push(tick);
                 history.push(tick);
                 if let Some(writer) = &mut writer {
-                    writer.push(tick);
+                    writer.push(tick, &tracker);
                 }
             });
             if let Some(writer) = &mut writer {
                 writer.end_interval();
             }
-            history.to_series()
+            TimeSeries { events: tracker.events(), ..history.to_series() }
         };
         (Self(thread::spawn(collect)), recorders)
     }

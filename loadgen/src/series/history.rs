@@ -46,6 +46,7 @@ impl History {
             points: self.intervals.iter().map(Interval::to_point).collect(),
             latency_us: self.whole_run.to_point().latency_us,
             spectrum: spectrum(&self.whole_run.latency),
+            events: Vec::new(),
         }
     }
 }

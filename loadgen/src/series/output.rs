@@ -1,21 +1,25 @@
-//! Writes each interval when it ends: as a line on standard error, and to the files of `--series`.
+//! Writes each interval when it ends: to standard error, and to the files of `--series`.
 
 use std::io::{IsTerminal as _, stderr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clap::{Args, ValueEnum};
 use piccolo_program::exit::print_stderr;
+use piccolo_program::text::escaped;
 
 use super::file::{Row, SeriesFile, SeriesPath};
+use super::screen::Screen;
 use super::{Interval, Point, TICK_NANOS};
 use crate::cli::Nanos;
 use crate::clock::SECOND;
 use crate::error::LoadgenError;
+use crate::events::{Tracker, WatchedCluster};
+use crate::units::micros;
 
 /// Where the time series go. Clones share the open files, so that all runs append to them.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SeriesOutput {
-    /// Print a line per interval on standard error; auto does so on a terminal
+    /// Print a line per interval on standard error; auto shows a live screen on a terminal
     #[arg(long, value_enum, value_name = "WHEN", default_value_t = Live::Auto)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "always")]
     live: Live,
@@ -52,8 +56,13 @@ impl SeriesOutput {
         Self { live: if self.live == Live::Auto { Live::Never } else { self.live }, ..self }
     }
 
-    /// The writer of the next run. The first call creates the files.
-    pub(crate) fn begin_run(&self, target: String) -> Result<SeriesWriter, LoadgenError> {
+    /// The writer of the next run. The first call creates the files. `nanos` is the run's length,
+    /// if it is known.
+    pub(crate) fn begin_run(
+        &self,
+        target: String,
+        nanos: Option<u64>,
+    ) -> Result<SeriesWriter, LoadgenError> {
         let mut open = self.lock();
         if open.run_count == 0 {
             let has_names = self.target_name.is_some();
@@ -61,9 +70,14 @@ impl SeriesOutput {
             open.files = files.collect::<Result<_, _>>().map_err(LoadgenError::Runtime)?;
         }
         open.run_count += 1;
+        let is_watched = self.live == Live::Auto && stderr().is_terminal();
+        let has_screen = is_watched && std::env::var_os("TERM").is_some_and(|term| term != "dumb");
         Ok(SeriesWriter {
+            screen: has_screen.then(|| Screen::new(&target, nanos)),
+            cluster: None,
+            shown_event_count: 0,
             output: self.clone(),
-            is_live: self.live == Live::Always || self.live == Live::Auto && stderr().is_terminal(),
+            is_live: self.live == Live::Always || is_watched && !has_screen,
             run: open.run_count,
             target,
             start_unix_nanos: 0,
@@ -85,7 +99,12 @@ impl SeriesOutput {
 #[derive(Debug)]
 pub(crate) struct SeriesWriter {
     output: SeriesOutput,
+    /// Whether each interval gets a line.
     is_live: bool,
+    shown_event_count: usize,
+    screen: Option<Screen>,
+    /// The cluster whose events the series gets.
+    pub(crate) cluster: Option<WatchedCluster>,
     run: u32,
     target: String,
     pub(super) start_unix_nanos: u64,
@@ -93,7 +112,14 @@ pub(crate) struct SeriesWriter {
 }
 
 impl SeriesWriter {
-    pub(super) fn push(&mut self, tick: &Interval) {
+    pub(super) fn push(&mut self, tick: &Interval, tracker: &Tracker) {
+        if let Some(screen) = &mut self.screen {
+            screen.push(tick, tracker);
+        }
+        for event in tracker.events_from(self.shown_event_count).filter(|_| self.is_live) {
+            self.shown_event_count += 1;
+            print_stderr(&format!("{:6.1} s  {}\n", event.start_seconds, escaped(&event.name())));
+        }
         let current =
             self.current.get_or_insert_with(|| Interval::starting_at(tick.start_nanos, 3));
         current.merge(tick);
@@ -130,7 +156,8 @@ impl SeriesWriter {
 
 fn live_line(point: &Point) -> String {
     let latency = point.latency_us.as_ref().map_or("no successful reply".to_owned(), |us| {
-        format!("p50 {:6}  p99 {:6}  max {:7} us", us.p50, us.p99, us.max)
+        let [p50, p99, max] = [us.p50, us.p99, us.max].map(|us| micros(us as f64));
+        format!("p50 {p50:>7}  p99 {p99:>7}  max {max:>7}")
     });
     let (end, rate) = (point.start_seconds + point.seconds, point.operations_per_second);
     let hits = point.hit_percent.map(|it| format!("{it:5.1} % hits  ")).unwrap_or_default();

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::bench::report::{GeneratorSaturation, LatencyPercentiles, Report, miss_percentage};
 use crate::error::LoadgenError;
+use crate::units::micros;
 
 /// The fraction of a step's rate that must be answered.
 const SUSTAINED_FRACTION_MIN: f64 = 0.95;
@@ -98,11 +99,12 @@ impl Step {
     /// Prints the step's row of the table.
     pub(super) fn print(&self, with_headings: bool, out: &mut dyn Write) -> io::Result<()> {
         if with_headings {
-            let headings = ["offered/s", "answered/s", "p50 us", "p99 us", "p99.9 us", "max us"];
+            let headings = ["offered/s", "answered/s", "p50", "p99", "p99.9", "max"];
             writeln!(out, "{}", headings.map(|heading| format!("{heading:>11}")).concat())?;
         }
         let latencies = self.latency_us.as_ref().map(|us| [us.p50, us.p99, us.p99_9, us.max]);
-        let cells = latencies.map(|all| all.map(|micros| format!("{micros:11}")).concat());
+        let cells =
+            latencies.map(|all| all.map(|us| format!("{:>11}", micros(us as f64))).concat());
         let (rate, answered) = (self.rate, self.run.operations_per_second);
         let verdict = self.limit.map_or("sustained", Limit::describe);
         writeln!(out, "{rate:11}{answered:11.0}{:44}  {verdict}", cells.unwrap_or_default())
@@ -115,7 +117,7 @@ impl Step {
                 let in_flight = self.run.connections * self.run.pipeline as usize;
                 format!(" with {in_flight} requests in flight (-c times -P)")
             }
-            Limit::Latency => format!(": above {} us (--p99-max)", self.p99_us_max?),
+            Limit::Latency => format!(": above {} (--p99-max)", micros(self.p99_us_max? as f64)),
             Limit::Errors => format!(": {}", self.run.errors.summary()),
             Limit::Generator => ", not the target: give -t more threads and free cores".to_owned(),
         };

@@ -11,7 +11,7 @@ use crate::mix::{Op, OperationMix, RATIO_SUM_MAX};
 use crate::values::ValueSizeRange;
 
 /// The workload, its keys and its values: the flags that `load` and `run` share.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct DataFlags {
     /// A predefined workload, instead of gets and sets
     #[arg(long, value_enum, ignore_case = true, value_name = "NAME")]
@@ -35,9 +35,9 @@ pub(crate) struct DataFlags {
     /// TTL of written keys; 0 for none
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     pub(crate) ttl: u32,
-    /// Random seed; the same seed gives the same requests
-    #[arg(long, default_value_t = 1)]
-    pub(crate) seed: u64,
+    /// Random seed; the same seed gives the same requests [default: a new one, which is printed]
+    #[arg(long)]
+    pub(crate) seed: Option<u64>,
 }
 
 /// How operations and keys are drawn.
@@ -152,7 +152,9 @@ impl DataFlags {
                 if (templates.len(), draws) == (1, 1) { Ok(workload) } else { Err(wrong.into()) }
             }
             WorkloadKind::Json(_) => Ok(Workload::json(JsonMix::LOAD)),
-            WorkloadKind::Messaging(_) => Err("queue and pubsub need no load: use run".to_owned()),
+            WorkloadKind::Messaging(_) | WorkloadKind::Replay(_) => {
+                Err("queue and pubsub need no load: use run".to_owned())
+            }
         }
     }
 
