@@ -1,4 +1,4 @@
-"""Clients that common generators make from /openapi-short.json. Their programs are in generated/."""
+"""Clients that generators make from /openapi-short.json. Their programs are in generated/."""
 
 import os
 import pathlib
