@@ -388,6 +388,15 @@ fn a_decision_shares_the_fsync_of_the_next_transaction() {
 }
 
 #[test]
+fn the_other_intents_stay_until_a_postponed_decision_is_durable() {
+    let cluster = &mut everysec();
+    exec(cluster, A, &["INCR k", "INCR a"]);
+    fsync(cluster, ALL);
+    wait(cluster, TICK * 4, &[]);
+    assert_eq!([A, C].map(|node| stored(cluster, node)), ["decision", "intent"]);
+}
+
+#[test]
 fn a_handover_does_not_confirm_a_decision_whose_fsync_was_postponed() {
     let mut cluster = everysec();
     let client = exec(&mut cluster, A, &["INCR k", "INCR a"]);
@@ -396,8 +405,8 @@ fn a_handover_does_not_confirm_a_decision_whose_fsync_was_postponed() {
     assert_eq!(stored(&mut cluster, A), "decision");
     cluster.step(A, piccolo_ring::group::Step::Transfer(B));
     assert!(!cluster.group(A).serves());
-    cluster.wait(TICK);
-    fsync(&mut cluster, &[A]);
+    // An `Apply` that the answer caused would be postponed too.
+    wait(&mut cluster, TICK * 3, &[A]);
     assert_eq!(stored(&mut cluster, C), "intent");
     outcome(&mut cluster);
     assert_eq!(call_at(&mut cluster, C, "MGET k a"), BOTH_ONCE);

@@ -185,12 +185,15 @@ fn a_pop_confirms_its_empty_keys_only_when_no_follower_serves_its_element() {
 
 #[test]
 fn a_read_key_must_not_expire_while_a_follower_serves_a_written_key() {
-    let mut cluster = auction();
-    assert_eq!(call_at(&mut cluster, A, "PEXPIRE state 2"), ":1");
-    let bidder = begin(&mut cluster, BID);
-    cluster.advance_wall_clock(Duration::from_millis(5));
-    cluster.retry();
-    assert_eq!(finish(&mut cluster, bidder), "$-1");
+    let multi = ("MULTI; EXISTS state; INCR {k}n; EXEC", "*2 :0 :1");
+    for (commands, reply) in [(BID, "$-1"), multi] {
+        let mut cluster = auction();
+        assert_eq!(call_at(&mut cluster, A, "PEXPIRE state 2"), ":1");
+        let bidder = begin(&mut cluster, commands);
+        cluster.advance_wall_clock(Duration::from_millis(5));
+        cluster.retry();
+        assert_eq!(finish(&mut cluster, bidder), reply);
+    }
 }
 
 #[test]
