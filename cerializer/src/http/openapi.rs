@@ -68,8 +68,11 @@ fn build_spec() -> Value {
         spec["paths"][path] = with_database_parameter(spec["paths"][resource.template()].clone());
     }
     for (resource, kind) in Resource::COLLECTIONS {
+        // A generator crashes on a body whose schema is only a reference to an array.
+        let is_alias = !spec["components"]["schemas"][format!("{kind:?}Input")]["$ref"].is_null();
         let source =
-            COLLECTION_TOML.replace("$Type", &format!("{kind:?}")).replace("$type", kind.name());
+            COLLECTION_TOML.replace("$TypeInput", if is_alias { "$Type" } else { "$TypeInput" });
+        let source = source.replace("$Type", &format!("{kind:?}")).replace("$type", kind.name());
         let mut path: Value = toml::from_str(&source).expect("a test parses this constant");
         let example = &spec["components"]["schemas"][format!("{kind:?}")]["examples"][0];
         for method in ["put", "post"] {

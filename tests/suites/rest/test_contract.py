@@ -14,6 +14,7 @@ from tests.suites.rest.gateway import COLLECTIONS, IS_FULL, MIB, Gateway, cluste
 KEY = "/v1/kv/{key}"
 KEY_IN_DATABASE = "/v1/db/{database}/kv/{key}"
 BINARY = {"$ref": "#/components/schemas/Binary"}
+EVENT = {"$ref": "#/components/schemas/ServerSentEvent"}
 METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE", "PATCH", "OPTIONS"]
 BODIES = {
     ("PUT", KEY): "1",
@@ -88,7 +89,7 @@ class Contract:
             return
         media = content.get(answer.headers.get_content_type(), content.get("*/*"))
         assert media is not None, answer
-        if media["schema"].get("type") != "string" and media["schema"] != BINARY:
+        if media["schema"].get("type") != "string" and media["schema"] not in (BINARY, EVENT):
             schema = media["schema"] | {"components": self.api["components"]}
             jsonschema_rs.validate(schema, answer.json)
 

@@ -90,6 +90,10 @@ fn simplify_schemas(value: &mut Value) {
         if let Some(lines) = schema.remove("application/x-ndjson") {
             schema.insert("application/octet-stream".into(), lines);
         }
+        // A generator would parse the whole stream as one event.
+        if let Some(events) = schema.get_mut("text/event-stream") {
+            events["schema"] = json!({ "type": "string" });
+        }
         // A generator finds no bytes behind a reference.
         if schema.get("$ref").is_some_and(|target| target == "#/components/schemas/Binary") {
             *value = json!({ "type": "string", "format": "binary" });
