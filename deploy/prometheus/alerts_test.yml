@@ -99,7 +99,7 @@ tests:
           - exp_labels: {severity: critical, job: lasting}
             exp_annotations:
               summary: "Nodes through which reads fail: 1. See `piccolo status` at each node"
-              node: a
+              reported_by: a
               runbook_url: docs/operations/alerts.md#piccolodown
       - eval_time: 16m
         alertname: PiccoloDegraded

@@ -14,6 +14,7 @@ use piccolo_admin_api::{AWAIT_LEAVE_OUTCOME_QUERY, FORCE_REMOVAL_QUERY, ring};
 use piccolo_core::node::Handovers;
 use piccolo_http::{percent, query};
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 use serde_json::json;
 
@@ -158,7 +159,10 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             let forecast = Forecast::of(status, &diagnostics);
             let mut reply = diagnostics.into_cluster_reply(status);
             let is_needed = reply.is_capacity_low();
-            reply.survival = forecast.survival();
+            // The forecast assumes that every slot has a quorum now.
+            let is_served = reply.cluster.slots_served() == u32::from(Slot::COUNT);
+            reply.survival =
+                forecast.survival().filter(|it| is_served || !it.node.keeps_majorities);
             reply.growth = forecast.growth().map(|growth| Growth { is_needed, ..growth });
             reply.hints.extend(metrics.hints());
             json(ok, &reply)

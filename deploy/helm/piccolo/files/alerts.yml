@@ -113,7 +113,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Nodes through which reads fail: {{ $value }}. See `piccolo status` at each node"
-          node: >-
+          reported_by: >-
             {{ $query := printf `piccolo_cluster_state{job=%q} == 2`
             $labels.job }}{{ range $at, $it := query $query | sortByLabel "instance" }}{{ if $at }},
             {{ end }}{{ $it.Labels.instance }}{{ end }}
