@@ -138,6 +138,8 @@ impl TargetArgs {
 /// Flags of `replay`.
 #[derive(Debug, Args)]
 #[command(mut_arg("pipeline", |arg| arg.hide(true)), mut_arg("threads", |arg| arg.hide(true)))]
+#[command(mut_arg("target", |arg| arg.long_help(None)
+    .help("HOST:PORT of each node; the clients spread over them")))]
 #[command(mut_arg("db", |arg| arg.hide(true)), mut_arg("connections", |arg| arg
     .default_value("500")
     .help("Most connections; a further client of the file replaces an idle one")))]
@@ -360,6 +362,8 @@ impl ReplayFlags {
             "each line of the file names its database: give none"
         } else if (clients.pipeline, clients.threads) != (1, 1) {
             "-P and -t have no effect on a replay: use --speed"
+        } else if self.report.is(&self.file) {
+            "--report would overwrite the recording: give FILE.html"
         } else {
             clients.tls.check_used(&targets)?;
             let workload = Workload::replay(Replay { file: self.file.clone(), speed: self.speed });

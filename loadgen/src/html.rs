@@ -19,6 +19,7 @@ mod verdict;
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -49,6 +50,12 @@ pub(crate) enum Subject<'a> {
 }
 
 impl ReportFile {
+    /// Whether it is the existing file `other`, by any name.
+    pub(crate) fn is(&self, other: &Path) -> bool {
+        let id = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+        self.path.as_deref().and_then(id).is_some_and(|own| Some(own) == id(other))
+    }
+
     /// Fails if the file cannot be written. An earlier report stays until there is a new one.
     pub(crate) fn check_writable(&self) -> Result<(), LoadgenError> {
         let Some(path) = &self.path else { return Ok(()) };

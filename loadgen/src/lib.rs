@@ -55,7 +55,9 @@ use html::{ReportFile, Subject};
 pub fn run() -> ExitCode {
     let words = process_list::arguments();
     process_list::show(&process_list::redact(&words, |_| false));
-    let cli = match Cli::parse_words(redis_benchmark::normalize_args(words)) {
+    let words = redis_benchmark::normalize_args(words);
+    let command = words.get(1).cloned().unwrap_or_default();
+    let cli = match Cli::parse_words(words) {
         Ok(cli) => cli,
         Err(help) if !help.use_stderr() => {
             return exit_code_of(write!(stdout(), "{help}").map_err(LoadgenError::Output));
@@ -67,9 +69,8 @@ pub fn run() -> ExitCode {
             return ExitCode::from(USAGE);
         }
         Err(error) => {
-            return exit_code_of(Err(LoadgenError::Usage(redis_benchmark::usage_error_message(
-                &error,
-            ))));
+            let message = redis_benchmark::usage_error_message(&error, &command);
+            return exit_code_of(Err(LoadgenError::Usage(message)));
         }
     };
     let mut out = stdout();

@@ -10,7 +10,9 @@ use piccolo_client::ClusterGuard;
 use piccolo_client::kv::Reason;
 use piccolo_schema::identity::{Identity, Mismatch};
 
+use crate::clock::SECOND;
 use crate::protocol::{Answer, HandshakeSettings, Protocol, ProtocolError, REPLY_BYTES_MAX};
+use crate::spread::STALL_NANOS_MAX;
 use crate::tls::TlsSession;
 
 /// A connection that can reconnect. `F` is the context of a request, returned with its answer.
@@ -56,6 +58,8 @@ pub(crate) enum LinkError {
     Tls(#[from] piccolo_tls::rustls::Error),
     #[error("closed by the target")]
     Closed,
+    #[error("no reply within {} s", STALL_NANOS_MAX / SECOND)]
+    Stalled,
     #[error("{0}")]
     Protocol(#[from] ProtocolError),
     #[error("a reply is longer than {REPLY_BYTES_MAX} bytes, or has no request")]
@@ -290,7 +294,9 @@ impl LinkError {
         match self {
             Self::Protocol(fault) => fault.is_permanent(),
             Self::UnexpectedReply | Self::Tls(_) => true,
-            Self::Socket(_) | Self::Query(_) | Self::Closed | Self::Foreign(_) => false,
+            Self::Socket(_) | Self::Query(_) | Self::Closed | Self::Stalled | Self::Foreign(_) => {
+                false
+            }
         }
     }
 
@@ -298,7 +304,7 @@ impl LinkError {
     pub(crate) fn report_to(&self, guard: &ClusterGuard, address: SocketAddr) {
         let refusal = match self {
             Self::Foreign(_) => return,
-            Self::Socket(_) | Self::Query(_) | Self::Closed => None,
+            Self::Socket(_) | Self::Query(_) | Self::Closed | Self::Stalled => None,
             _ if self.is_permanent() => Some(Reason::Unauthorised),
             _ => Some(Reason::Busy),
         };

@@ -91,7 +91,7 @@ impl ProtocolError {
     /// An error that quotes the start of the received bytes.
     pub(crate) fn malformed_with_excerpt(what: &str, bytes: &[u8]) -> Self {
         let shown = &bytes[..bytes.len().min(QUOTED_REPLY_BYTES_MAX)];
-        Self::Malformed(format!("{what}: {:?}", shown.escape_ascii().to_string()))
+        Self::Malformed(format!("{what}: \"{}\"", shown.escape_ascii()))
     }
 }
 

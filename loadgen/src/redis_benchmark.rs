@@ -1,6 +1,6 @@
 //! Command-line compatibility with `redis-benchmark`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::Args;
 use piccolo_program::exit::one_line;
@@ -57,10 +57,13 @@ pub(crate) fn normalize_args(mut args: Vec<OsString>) -> Vec<OsString> {
 
 /// The message for an invalid command line. Drops clap's tip to pass an unknown flag as a value: a
 /// flag that only `redis-benchmark` has is not a target.
-pub(crate) fn usage_error_message(error: &clap::Error) -> String {
-    let message = one_line(error);
+pub(crate) fn usage_error_message(error: &clap::Error, command: &OsStr) -> String {
+    let (message, command) = (one_line(error), command.display());
     match message.split_once("; to pass ") {
-        Some((unexpected, _)) => format!("{unexpected}: see `loadgen run --help`"),
+        Some((unexpected, _)) => format!("{unexpected}: see `loadgen {command} --help`"),
+        None if command.to_string() == "replay" && message.contains("TARGETS") => {
+            format!("{message}; the order is `loadgen replay FILE HOST:PORT`")
+        }
         None => message,
     }
 }

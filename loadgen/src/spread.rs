@@ -2,6 +2,9 @@
 
 use crate::clock::SECOND;
 
+/// A client leaves a target that has not replied for this long, if there is another. A node of
+/// Piccolo replies within 5 s even without a leader.
+pub(crate) const STALL_NANOS_MAX: u64 = 6 * SECOND;
 /// A target gets no further client for this long after it has failed one.
 const AVOID_NANOS: u64 = 2 * SECOND;
 

@@ -85,6 +85,9 @@ impl FromStr for Target {
                 "only redis:// and rediss:// take a login: use --user and --password".into()
             );
         }
+        if rest.contains(',') {
+            return Err(format!("{text:?} has a comma: separate the targets with spaces"));
+        }
         let known = SCHEMES.into_iter().find(|(names, _)| names.contains(&scheme));
         let ([_, tls_scheme], protocol) = known.ok_or_else(shape)?;
         let is_tls = scheme == tls_scheme;

@@ -13,16 +13,16 @@ use crate::units::{micros, quantity};
 #[command(next_help_heading = "Thresholds (exit code 5 if one is missed)")]
 pub(crate) struct Thresholds {
     /// Highest acceptable median latency of all requests, e.g. 500us
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = latency_limit)]
     p50_max: Option<Nanos>,
     /// Highest acceptable p99, e.g. 5ms
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = latency_limit)]
     p99_max: Option<Nanos>,
     /// Highest acceptable p99.9
-    #[arg(long = "p99.9-max", value_name = "TIME")]
+    #[arg(long = "p99.9-max", value_name = "TIME", value_parser = latency_limit)]
     p99_9_max: Option<Nanos>,
     /// Longest acceptable request, e.g. 2s
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = latency_limit)]
     latency_max: Option<Nanos>,
     /// Failed requests that are acceptable, e.g. 20 or 0.1%
     #[arg(long, value_name = "N|PERCENT")]
@@ -30,6 +30,14 @@ pub(crate) struct Thresholds {
     /// Lowest acceptable operations per second, e.g. 50k
     #[arg(long, value_name = "N", value_parser = number)]
     throughput_min: Option<u64>,
+}
+
+/// A bare number would count as seconds, and a limit meant as 5 ms would never fail.
+fn latency_limit(text: &str) -> Result<Nanos, String> {
+    if text.ends_with(|last: char| last.is_ascii_digit()) {
+        return Err("give a unit, as in 500us, 5ms or 2s".to_owned());
+    }
+    text.parse()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -4,11 +4,13 @@
 //! even if earlier ones have no reply yet, so a slow target shows as latency.
 
 mod accounts;
+mod client;
 mod codec;
 mod command;
 mod file;
 mod line;
 mod player;
+mod schedule;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,8 +25,9 @@ use super::report::Report;
 use super::{Run, threads};
 use crate::error::LoadgenError;
 pub(crate) use command::Skip;
-use file::Recording;
+use file::{Batch, Recording};
 use player::Player;
+use schedule::Schedule;
 
 /// What to replay.
 #[derive(Clone, Debug)]
@@ -72,7 +75,7 @@ pub(crate) struct ReplaySummary {
     /// The hashes of the first scripts that the target lacked, each with its failed calls.
     pub(crate) unknown_scripts: BTreeMap<String, u64>,
     /// Why the replay has ended before the file.
-    pub(crate) read_error: Option<String>,
+    pub(crate) stop_reason: Option<String>,
     /// The names of the commands, in the order of the tally.
     #[serde(skip)]
     operations: Vec<String>,
@@ -82,23 +85,40 @@ impl Run<'_> {
     pub(super) fn replay(self, replay: &Replay) -> Result<Report, LoadgenError> {
         let Self { plan, slots, writer } = self;
         let mut recording = Recording::open(&replay.file).map_err(LoadgenError::Usage)?;
-        let first = recording.next().map_err(LoadgenError::Usage)?.ok_or_else(|| {
-            LoadgenError::Usage(format!("{} has no command to replay", replay.file.display()))
-        })?;
+        let first =
+            first_commands(&mut recording).map_err(|why| {
+                LoadgenError::Usage(why.unwrap_or_else(|| {
+                    format!("{} has no command to replay", replay.file.display())
+                }))
+            })?;
         let (file, speed) = (replay.file.display().to_string(), replay.speed);
         let summary = ReplaySummary { file, speed: speed.to_string(), ..ReplaySummary::default() };
-        let state = Mutex::new((recording, Some(first), summary));
+        let state = Mutex::new((Some((recording, first)), summary));
         let measured = threads::measure(plan, writer, 1, &|_, coordinator| {
-            let (recording, first, summary) =
-                &mut *state.lock().unwrap_or_else(PoisonError::into_inner);
-            let player = Player::connect(plan, slots.clone(), speed, recording, summary)?;
-            coordinator.run(player.starting_with(first.take()))
+            let (input, summary) = &mut *state.lock().unwrap_or_else(PoisonError::into_inner);
+            let (recording, first) = input.take().expect("a replay has one thread");
+            let schedule = |waker| Schedule::new(recording, first, speed, waker);
+            coordinator.run(Player::connect(plan, slots.clone(), speed, schedule, summary)?)
         });
         let measured = measured.map_err(LoadgenError::Runtime)?;
-        let (recording, _, summary) = state.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let (_, summary) = state.into_inner().unwrap_or_else(PoisonError::into_inner);
         let mut plan = Plan { client_count: summary.clients, ..plan.clone() };
         plan.workload.operations = summary.operations.iter().map(|it| (it.clone(), 1)).collect();
-        let summary = ReplaySummary { skipped: recording.skipped, ..summary };
         Ok(Report { replay: Some(summary), ..Report::new(&plan, &measured) })
+    }
+}
+
+/// The first batch that has a command, with all lines that were skipped so far. Fails before
+/// anything is sent if the file has none, with the reason unless the file has just ended.
+fn first_commands(recording: &mut Recording) -> Result<Batch, Option<String>> {
+    let mut skipped = Vec::new();
+    loop {
+        let mut batch = recording.next_batch();
+        skipped.append(&mut batch.skipped);
+        match batch.end {
+            _ if !batch.commands.is_empty() => return Ok(Batch { skipped, ..batch }),
+            Some(end) => return Err(end.err()),
+            None => {}
+        }
     }
 }

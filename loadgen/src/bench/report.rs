@@ -73,6 +73,9 @@ pub(crate) struct Report {
     /// The other reason: requests have failed, or the rate was missed.
     #[serde(skip)]
     pub(crate) shortfall: Option<String>,
+    /// Whether that shortfall is the failed requests.
+    #[serde(skip)]
+    pub(crate) has_unaccepted_errors: bool,
     #[serde(skip)]
     pub(crate) series: TimeSeries,
 }
@@ -170,7 +173,8 @@ impl ErrorCounts {
             0 => String::new(),
             unsent => format!("; {unsent} of them were never sent"),
         };
-        format!("{} errors, the first: {}{hint}{unsent}", self.total, first.trim_end())
+        let errors = if self.total == 1 { "error:" } else { "errors, the first:" };
+        format!("{} {errors} {}{hint}{unsent}", self.total, first.trim_end())
     }
 }
 
@@ -233,6 +237,7 @@ impl Report {
             reasons: Vec::new(),
             lag_warning,
             shortfall: None,
+            has_unaccepted_errors: false,
             latency_us,
             events: measured.series.events.clone(),
             thresholds: Vec::new(),
@@ -240,6 +245,8 @@ impl Report {
             series: measured.series.clone(),
         };
         report.thresholds = plan.thresholds.check(&report);
+        report.has_unaccepted_errors =
+            report.errors.has_failed_requests() && !plan.thresholds.judges_errors();
         report.shortfall = report.describe_load_shortfall(plan.thresholds.judges_errors());
         report.reasons = report.shortfall.iter().chain(&report.lag_warning).cloned().collect();
         report.valid = report.reasons.is_empty();
@@ -254,11 +261,12 @@ impl Report {
         // A stall delays some sends; a rate that is too high delays most.
         let is_saturated = self.generator.crowded > self.operations / 2;
         match self.rate {
-            _ if has_error_threshold && total > 0 => None,
             // An outage also leaves requests unsent, and a lower rate would not help.
-            _ if self.errors.has_failed_requests() => Some(self.errors.summary()),
+            _ if self.errors.has_failed_requests() && !has_error_threshold => {
+                Some(self.errors.summary())
+            }
             Some(rate)
-                if unsent > 0
+                if unsent > 0 && !has_error_threshold
                     || is_saturated && reached < ACHIEVED_RATE_FRACTION_MIN * rate as f64 =>
             {
                 Some(format!(
@@ -266,7 +274,7 @@ impl Report {
                      sent: lower --rate, or raise -c or -P"
                 ))
             }
-            _ => (total > 0).then(|| self.errors.summary()),
+            _ => (total > 0 && !has_error_threshold).then(|| self.errors.summary()),
         }
     }
 
@@ -275,7 +283,7 @@ impl Report {
     /// or a missed rate.
     pub(crate) fn check_run_succeeded(&self, plan: &Plan) -> Result<(), LoadgenError> {
         plan.series.check_written()?;
-        if let Some(error) = self.replay.as_ref().and_then(|replay| replay.read_error.clone()) {
+        if let Some(error) = self.replay.as_ref().and_then(|replay| replay.stop_reason.clone()) {
             return Err(LoadgenError::Runtime(error));
         }
         let errors = &self.errors;

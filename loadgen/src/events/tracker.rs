@@ -28,6 +28,8 @@ const EVENTS_MAX: usize = 1000;
 pub(crate) struct Tracker {
     members: Vec<Member>,
     observed_at: u64,
+    /// The members before the latest change of the slot map.
+    members_before_change: Vec<Member>,
     events: Vec<TrackedEvent>,
     /// The ticks that a crash may turn out to have affected.
     recent_ticks: VecDeque<Interval>,
@@ -44,6 +46,8 @@ struct TrackedEvent {
     replies: Interval,
     /// The replies after its end, which count if the end moves on.
     later_replies: Option<Interval>,
+    /// The errors in `replies` that have come after its end.
+    later_errors: u64,
 }
 
 impl Tracker {
@@ -69,7 +73,9 @@ impl Tracker {
                 self.follow(at, &find(&before, name), &find(&members, name));
             }
             let has_moved = |member: &Member| find(&before, &member.name).slots != member.slots;
-            self.follow_slot_map(at, members.iter().any(has_moved));
+            if self.follow_slot_map(at, members.iter().any(has_moved)) {
+                self.members_before_change = before;
+            }
         }
         self.observed_at = at;
     }
@@ -97,24 +103,56 @@ impl Tracker {
             (Leaving, Suspect | Dead) if new.slots > 0 => Kind::Crash,
             _ => return,
         };
-        let start = if kind == Kind::Crash { self.first_harm_before(at) } else { at };
-        if let Some(event) = self.begin(kind, &new.name, start, at) {
+        // The slots that a node gains from now on come from this event.
+        let has_slots = |name: &str| find(&self.members, name).slots > 0;
+        for event in self.events.iter_mut().filter(|event| event.is_running && kind != Kind::Join) {
+            event.is_running =
+                !(matches!(event.kind, Kind::Join | Kind::Return) && has_slots(&event.node));
+        }
+        if kind == Kind::Crash {
+            self.begin_crash(at, old, new);
+        } else if let Some(event) = self.begin(kind, &new.name, at, at) {
             event.follow(at, new, new, false);
         }
     }
 
-    /// Any other event explains a change of leaders by itself.
-    fn follow_slot_map(&mut self, at: u64, have_slots_moved: bool) {
+    /// A node may learn of new leaders before it suspects the old one. Then the crash has looked
+    /// like a change of the slot map, which turns out to be its failover.
+    fn begin_crash(&mut self, at: u64, old: &Member, new: &Member) {
+        let (mut start, mut end) = (self.first_harm_before(at), at);
+        let has_lost_slots = old.slots < find(&self.members_before_change, &new.name).slots;
+        let is_change = |event: &&mut TrackedEvent| event.is_running && event.kind == Kind::SlotMap;
+        let mut failover = self.events.iter_mut().find(is_change).filter(|_| has_lost_slots);
+        if let Some(event) = &mut failover {
+            (event.kind, event.node, event.is_running) =
+                (Kind::Failover, new.name.clone(), new.slots > 0);
+            end = if old.slots == 0 { event.end } else { at };
+            (start, event.end) = (start.min(event.start), end);
+        }
+        let begins_failover = failover.is_none() && new.slots < old.slots;
+        start = if begins_failover { start.min(self.observed_at) } else { start };
+        let failover = begins_failover.then_some((Kind::Failover, self.observed_at));
+        for (kind, start) in [(Kind::Crash, start)].into_iter().chain(failover) {
+            if let Some(event) = self.begin(kind, &new.name, start, end) {
+                event.is_running = new.slots > 0;
+            }
+        }
+    }
+
+    /// Any other event explains a change of leaders by itself. Returns whether a change has begun.
+    fn follow_slot_map(&mut self, at: u64, have_slots_moved: bool) -> bool {
         let is_recent = |event: &&mut TrackedEvent| at <= event.end + SETTLE_NANOS;
         let latest = self.events.iter_mut().filter(is_recent).max_by_key(|event| event.end);
-        match latest {
-            Some(event) if have_slots_moved && event.kind == Kind::SlotMap => event.end = at,
-            None if have_slots_moved => drop(self.begin(Kind::SlotMap, "", self.observed_at, at)),
-            _ => {}
+        let begins = have_slots_moved && latest.is_none();
+        if let Some(event) = latest.filter(|it| have_slots_moved && it.kind == Kind::SlotMap) {
+            event.end = at;
+        } else if begins {
+            self.begin(Kind::SlotMap, "", self.observed_at, at);
         }
         for event in self.events.iter_mut().filter(|event| event.kind == Kind::SlotMap) {
             event.is_running = at <= event.end + SETTLE_NANOS;
         }
+        begins
     }
 
     fn is_running(&self, kind: Kind, node: &str) -> bool {
@@ -129,8 +167,16 @@ impl Tracker {
         let past = self.recent_ticks.iter().filter(|tick| tick.end_nanos > start);
         past.for_each(|tick| replies.merge(tick));
         let (node, later_replies) = (node.to_owned(), None);
-        let event =
-            TrackedEvent { kind, node, start, end, is_running: true, replies, later_replies };
+        let event = TrackedEvent {
+            kind,
+            node,
+            start,
+            end,
+            is_running: true,
+            replies,
+            later_replies,
+            later_errors: 0,
+        };
         self.events.push(event);
         self.events.last_mut()
     }
@@ -138,7 +184,8 @@ impl Tracker {
     /// A cluster notices a crash later than its clients do. So the crash dates from the failed or
     /// stalled requests that lead up to `noticed_at`, as far as no earlier event explains them.
     fn first_harm_before(&self, noticed_at: u64) -> u64 {
-        let explained_until = self.events.iter().map(|event| event.start + LATE_REPLY_NANOS).max();
+        let explaining = self.events.iter().filter(|event| event.kind != Kind::SlotMap);
+        let explained_until = explaining.map(|event| event.start + LATE_REPLY_NANOS).max();
         let mut start = noticed_at;
         for tick in self.recent_ticks.iter().rev() {
             let harmed_at = stalled_since(tick).or((tick.errors > 0).then_some(tick.start_nanos));
@@ -180,7 +227,8 @@ impl Tracker {
     /// The events so far, in the order of their starts.
     pub(crate) fn events(&self) -> Vec<Event> {
         let mut events: Vec<_> = self.events_from(0).collect();
-        events.sort_by(|one, other| one.start_seconds.total_cmp(&other.start_seconds));
+        let order = |event: &Event| (event.start_seconds.to_bits(), event.kind == Kind::Failover);
+        events.sort_by_key(order);
         events
     }
 }
@@ -216,6 +264,12 @@ impl TrackedEvent {
 
     fn add(&mut self, tick: &Interval) {
         self.later_replies.take().iter().chain([tick]).for_each(|tick| self.replies.merge(tick));
+        // An error after the end may come from the next event, which is not known yet.
+        if tick.start_nanos > self.end {
+            self.later_errors += tick.errors;
+        } else {
+            self.later_errors = 0;
+        }
         // A request that has waited for the failover shows when the node stopped answering.
         if self.kind == Kind::Crash
             && let Some(since) = stalled_since(tick)
@@ -233,7 +287,7 @@ impl TrackedEvent {
             start_seconds: self.start as f64 / SECOND as f64,
             seconds: (self.end - self.start) as f64 / SECOND as f64,
             operations: point.operations,
-            errors: point.errors,
+            errors: point.errors - self.later_errors,
             latency_us: point.latency_us,
         }
     }

@@ -18,7 +18,7 @@ pub(super) fn page(run: &Report, environment: &Environment) -> String {
         ("Failed requests", count(run.errors.total)),
         ("Longest gap", timeline::longest_gap(&run.series.points)),
     ];
-    figures.extend(miss_percentage([run]).map(|share| ("Misses", share)));
+    figures.extend(miss_percentage([run]).map(|share| ("Misses of all requests", share)));
     figures.extend(run.server_cpu_us_per_operation.map(|us| ("Server CPU/op", micros(us))));
     let operations = run.by_operation.iter();
     let rows = operations.clone().map(|one| {
@@ -44,7 +44,10 @@ pub(super) fn page(run: &Report, environment: &Environment) -> String {
         latency::by_percentile(operations.map(|one| (&one.operation[..], &one.spectrum[..]))),
         page::table("Operations", &head, rows),
     ];
-    let title = format!("Benchmark of {}", run.target);
+    let title = match run.target.split_once(' ') {
+        Some((first, rest)) => format!("Benchmark of {first} and {} more", rest.split(' ').count()),
+        None => format!("Benchmark of {}", run.target),
+    };
     page::document(&title, &describe_load(run), &blocks, environment)
 }
 
@@ -52,8 +55,7 @@ fn banners(run: &Report) -> String {
     let failure = |heading, why: &Option<String>| {
         why.as_ref().map(|why| page::banner(false, heading, std::slice::from_ref(why)))
     };
-    let shortfall =
-        if run.errors.has_failed_requests() { "Requests failed" } else { "Rate missed" };
+    let shortfall = if run.has_unaccepted_errors { "Requests failed" } else { "Rate missed" };
     let thresholds =
         [(false, "Missed thresholds"), (true, "Passed thresholds")].map(|(passed, heading)| {
             let such = run.thresholds.iter().filter(|threshold| threshold.passed == passed);

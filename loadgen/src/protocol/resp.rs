@@ -186,7 +186,11 @@ fn parse_reply<const ACCEPTS_ARRAYS: bool>(
     if input.starts_with(b"+OK\r\n") {
         return Ok(Some((5, Answer::Done)));
     }
-    let invalid = |_| ProtocolError::malformed_with_excerpt("invalid RESP reply", input);
+    let invalid = |_| {
+        let is_http = input.starts_with(b"HTTP/");
+        let what = if is_http { "an HTTP server needs http://" } else { "invalid RESP reply" };
+        ProtocolError::malformed_with_excerpt(what, input)
+    };
     let Some((token, bytes)) = first_token(input).map_err(invalid)? else {
         return validate_partial_reply(input).map(|()| None);
     };

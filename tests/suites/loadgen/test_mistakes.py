@@ -83,3 +83,21 @@ def test_the_error_line_includes_undelivered_messages(redis):
     redis.connect().call("CONFIG", "SET", "client-output-buffer-limit", "pubsub 100kb 0 0")
     done = run("run --workload pubsub -d 200000 --rate 100 -n 3", redis)
     assert "0 unsent, 3 undelivered;" in done.stdout
+
+
+@pytest.mark.parametrize(
+    ("line", "advice"),
+    [
+        ("run URL --p99-max 5", "give a unit"),
+        ("run 127.0.0.1:1,127.0.0.1:2", "with spaces"),
+        ("replay FILE URL --report FILE", "would overwrite the recording"),
+        ("replay FILE URL --rate 9", "loadgen replay --help"),
+        ("replay URL FILE", "replay FILE HOST:PORT"),
+    ],
+)
+def test_a_misleading_line_is_refused(redis, tmp_path, line, advice):
+    recording, text = tmp_path / "session.txt", '1.000000 [0 a:1] "PING"\n'
+    recording.write_text(text)
+    done = loadgen(*line.replace("FILE", str(recording)).replace("URL", url(redis)).split())
+    assert done.returncode == 2 and advice in done.stderr, done.stderr
+    assert recording.read_text() == text

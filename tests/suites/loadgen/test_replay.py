@@ -9,7 +9,7 @@ import pytest
 import redis as redis_py
 
 from tests.harness.nodes import cluster, redis_server
-from tests.harness.project import PICCOLO
+from tests.harness.project import LOADGEN, PICCOLO
 from tests.harness.waiting import PATIENCE, until
 from tests.suites.loadgen.program import loadgen, url
 
@@ -110,3 +110,39 @@ def test_unknown_scripts_and_a_bad_line_are_named(redis, tmp_path):
     path.write_text(path.read_text() + 'no line of MONITOR\n1.000000 [0 a] "INCR" "n"\n')
     code, _, error = replay(path, redis)
     assert (code, redis.connect().call("GET", "n")) == (1, None) and "file, line 4: " in error
+
+
+def test_no_write_goes_to_another_database_if_its_own_is_refused(redis, tmp_path):
+    path = write(tmp_path / "file", (1, "a", "SELECT 99"), (1, "a", "SET k v"))
+    path.write_text(path.read_text().replace("[0 ", "[99 "))
+    done = loadgen("replay", path, url(redis))
+    assert (done.returncode, redis.connect().call("GET", "k")) == (1, None)
+    assert "SELECT 99" in done.stderr
+
+
+def test_no_part_of_a_transaction_runs_after_its_connection_has_broken(redis, tmp_path):
+    first = [(1, "a", "MULTI"), (1, "a", "INCR debit"), (1, "b", "SET begun 1")]
+    path = write(tmp_path / "file", *first, (4, "a", "INCR credit"), (4, "a", "EXEC"))
+    client, command = redis.connect(), [LOADGEN, "replay", path, url(redis), "--format=json"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        assert until(PATIENCE, lambda: b"multi=1" in client.call("CLIENT", "LIST"))
+        client.call("CLIENT", "KILL", "TYPE", "normal")
+        assert json.load(process.stdout)["errors"]["lost"] == 2
+    assert client.call("GET", "credit") is None
+
+
+def test_quit_and_reset_end_the_state_of_a_connection(redis, tmp_path):
+    commands = ["SUBSCRIBE c", "RESET", "INCR n", "MULTI", "QUIT", "INCR n"]
+    code, _, _ = replay(write(tmp_path / "file", *[(1, "a", it) for it in commands]), redis)
+    assert (code, redis.connect().call("GET", "n")) == (0, b"2")
+
+
+def test_neither_a_slow_pipe_nor_a_clock_that_was_set_back_is_latency(redis, tmp_path):
+    lines = write(tmp_path / "file", *[(at, "a", "PING") for at in (100, 100, 50, 51)]).read_text()
+    first, rest = lines.split("\n", 1)
+    script = 'echo "$1"; sleep 2; printf %s "$2"'
+    with subprocess.Popen(["sh", "-c", script, "-", first, rest], stdout=subprocess.PIPE) as pipe:
+        command = [LOADGEN, "replay", "-", url(redis), "--format=json"]
+        report = json.loads(subprocess.check_output(command, stdin=pipe.stdout))
+    assert report["operations"] == 4 and report["seconds"] > 2.5
+    assert report["latency_us"]["max"] < 900_000

@@ -25,6 +25,14 @@ pub(super) struct Sent {
     pub(super) script: Option<String>,
 }
 
+impl Sent {
+    pub(super) fn of(recorded: &Recorded, op: u8, scheduled_at: u64, sent_at: u64) -> Self {
+        let request = Some(InFlight { scheduled_at, sent_at, key: 0, op, is_follow_up: false });
+        let Recorded { role, bytes, script, .. } = recorded;
+        Self { request, role: *role, bytes: bytes.len(), script: script.clone() }
+    }
+}
+
 pub(super) struct Accounts<'a> {
     pub(super) tally: Tally,
     pub(super) summary: &'a mut ReplaySummary,
@@ -41,8 +49,9 @@ impl<'a> Accounts<'a> {
     }
 
     /// Whether another command may be read. It might need a script that is still being loaded.
-    pub(super) fn has_room(&self) -> bool {
-        self.pending_count < PENDING_COMMANDS_MAX
+    /// Blocked commands do not count, since only later lines can end their wait.
+    pub(super) fn has_room(&self, blocked_count: usize) -> bool {
+        self.pending_count < PENDING_COMMANDS_MAX + blocked_count
             && self.pending_bytes < PENDING_BYTES_MAX
             && self.pending_loads == 0
     }
@@ -51,6 +60,17 @@ impl<'a> Accounts<'a> {
         self.pending_count += 1;
         self.pending_bytes += recorded.bytes.len();
         self.pending_loads += usize::from(recorded.role == Role::Load);
+    }
+
+    /// Accounts for a command that is not sent: `QUIT`, or with `answer` the rest of a transaction.
+    pub(super) fn settle_unsent(
+        &mut self,
+        recorded: &Recorded,
+        answer: Option<Answer<'_>>,
+        now: u64,
+    ) {
+        let op = answer.map_or(0, |_| self.operation_named(&recorded.name));
+        self.settle(&Sent::of(recorded, op, now, now), answer, now);
     }
 
     /// Accounts for a command that will get no further answer.

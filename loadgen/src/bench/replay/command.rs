@@ -45,6 +45,8 @@ pub(super) enum Role {
     Select(u32),
     BeginTransaction,
     EndTransaction,
+    /// `QUIT` or `RESET`. It is not sent, since a new connection has the same effect.
+    Close,
 }
 
 /// A space separates names, and `|` a command from its subcommand.
@@ -54,7 +56,7 @@ const ADMINISTRATION: &str = "acl bgrewriteaof bgsave cluster commandlog config 
     replconf replicaof save sentinel shutdown slaveof slowlog sync trimslots memory|purge \
     script|kill script|debug function|kill function|delete function|restore client|kill \
     client|pause client|unpause client|unblock client|no-evict client|no-touch";
-const CONNECTION: &str = "auth hello quit reset asking readonly readwrite client|reply \
+const CONNECTION: &str = "auth hello asking readonly readwrite client|reply \
     client|tracking client|caching client|capa client|maint_notifications";
 const SUBSCRIPTIONS: &str = "subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe";
 
@@ -81,6 +83,7 @@ pub(super) fn classify(name: &str, words: &[Vec<u8>]) -> Result<Role, Skip> {
         _ if is_in("script|load function|load") => Ok(Role::Load),
         _ if is_in("wait waitaof") || blocks() => Ok(Role::Blocking),
         "select" => Ok(database().map_or(Role::Plain, Role::Select)),
+        "quit" | "reset" => Ok(Role::Close),
         "multi" => Ok(Role::BeginTransaction),
         "exec" | "discard" => Ok(Role::EndTransaction),
         _ => Ok(Role::Plain),

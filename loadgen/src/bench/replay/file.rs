@@ -1,8 +1,8 @@
-//! Reads a recording line by line, so that memory does not grow with the file.
+//! Reads a recording in batches of lines, so that memory does not grow with the file.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read as _};
+use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::Path;
 
 use piccolo_resp::client::encode;
@@ -21,6 +21,7 @@ const UTF_16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 /// A command to send.
 #[derive(Debug)]
 pub(super) struct Recorded {
+    pub(super) line_number: u64,
     pub(super) unix_micros: u64,
     pub(super) database: u32,
     pub(super) client: Vec<u8>,
@@ -33,14 +34,22 @@ pub(super) struct Recorded {
     pub(super) script: Option<String>,
 }
 
+/// The lines that could be read without waiting in between.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub(super) commands: VecDeque<Recorded>,
+    pub(super) skipped: Vec<Skip>,
+    /// In the last batch: whether the file has ended, or why it cannot be read further.
+    pub(super) end: Option<Result<(), String>>,
+}
+
 pub(super) struct Recording {
-    input: Box<dyn BufRead + Send>,
+    input: BufReader<Box<dyn Read + Send>>,
     name: String,
     /// Windows PowerShell redirects output in UTF-16.
     is_utf_16: bool,
     line: Vec<u8>,
     line_number: u64,
-    pub(super) skipped: BTreeMap<Skip, u64>,
 }
 
 impl Recording {
@@ -48,44 +57,63 @@ impl Recording {
     pub(super) fn open(path: &Path) -> Result<Self, String> {
         let name = path.display().to_string();
         if name == "-" {
-            return Self::of(Box::new(BufReader::new(io::stdin())), "standard input".into());
+            return Self::of(Box::new(io::stdin()), "standard input".into());
         }
         let file = File::open(path).map_err(|error| format!("cannot read {name}: {error}"))?;
-        Self::of(Box::new(BufReader::with_capacity(BUFFER_BYTES, file)), name)
+        Self::of(Box::new(file), name)
     }
 
-    fn of(mut input: Box<dyn BufRead + Send>, name: String) -> Result<Self, String> {
+    fn of(input: Box<dyn Read + Send>, name: String) -> Result<Self, String> {
+        let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
         let start = input.fill_buf().map_err(|error| format!("cannot read {name}: {error}"))?;
         if start.starts_with(b"\x1f\x8b") {
             return Err(format!("{name} is compressed: use `zcat FILE | loadgen replay - TARGET`"));
         }
         let is_utf_16 = UTF_16_MARKS.iter().any(|mark| start.starts_with(mark));
         input.consume(if is_utf_16 { 2 } else { 0 });
-        let (line, skipped) = Default::default();
-        Ok(Self { input, name, is_utf_16, line, line_number: 0, skipped })
+        Ok(Self { input, name, is_utf_16, line: Vec::new(), line_number: 0 })
     }
 
-    /// The next command that is not skipped; `None` at the end. An error names the line.
-    pub(super) fn next(&mut self) -> Result<Option<Recorded>, String> {
-        while self.read_line().map_err(|why| self.describe(&why))? {
-            // A raw connection to the server shows each line with its `+`.
-            let text = self.line.strip_prefix(UTF_8_MARK).unwrap_or(&self.line).trim_ascii();
-            let text = text.strip_prefix(b"+").unwrap_or(text);
-            if matches!(text, b"" | b"OK" | b"^C") {
-                continue;
+    /// Waits for one line, and adds those that are buffered.
+    pub(super) fn next_batch(&mut self) -> Batch {
+        let mut batch = Batch::default();
+        loop {
+            let is_more =
+                self.read_line().and_then(|is_more| self.parse_line(&mut batch).map(|()| is_more));
+            if is_more != Ok(true) {
+                batch.end = Some(is_more.map(drop).map_err(|why| self.describe(&why)));
             }
-            let is_cut_off = !self.line.ends_with(b"\n") && text[0].is_ascii_digit();
-            let recorded = match line::parse(text) {
-                Ok(line) => Recorded::of(&line),
-                Err(_) if is_cut_off => Err(Skip::IncompleteLastLine),
-                Err(why) => return Err(self.describe(why)),
-            };
-            match recorded {
-                Ok(recorded) => return Ok(Some(recorded)),
-                Err(skip) => *self.skipped.entry(skip).or_default() += 1,
+            if batch.end.is_some() || !self.input.buffer().contains(&b'\n') {
+                return batch;
             }
         }
-        Ok(None)
+    }
+
+    fn parse_line(&self, batch: &mut Batch) -> Result<(), String> {
+        // A raw connection to the server shows each line with its `+`.
+        let text = self.line.strip_prefix(UTF_8_MARK).unwrap_or(&self.line).trim_ascii();
+        let text = text.strip_prefix(b"+").unwrap_or(text);
+        if matches!(text, b"" | b"OK" | b"^C") {
+            return Ok(());
+        }
+        // So `redis-cli` ends a recording if the server stops.
+        if text == b"Error: Server closed the connection" {
+            return Ok(());
+        }
+        let is_cut_off = !self.line.ends_with(b"\n") && text[0].is_ascii_digit();
+        let recorded = match line::parse(text) {
+            Ok(line) => Recorded::of(&line, self.line_number),
+            Err(_) if is_cut_off => Err(Skip::IncompleteLastLine),
+            Err(why) => return Err(why.to_owned()),
+        };
+        match recorded {
+            Ok(recorded) => {
+                batch.skipped.extend((recorded.role == Role::Close).then_some(Skip::Connection));
+                batch.commands.push_back(recorded);
+            }
+            Err(skip) => batch.skipped.push(skip),
+        }
+        Ok(())
     }
 
     /// Returns false at the end of the file.
@@ -117,7 +145,7 @@ impl Recording {
 }
 
 impl Recorded {
-    fn of(line: &line::Line<'_>) -> Result<Self, Skip> {
+    fn of(line: &line::Line<'_>, line_number: u64) -> Result<Self, Skip> {
         if line.client == b"lua" {
             return Err(Skip::Lua);
         }
@@ -127,7 +155,16 @@ impl Recorded {
         encode(&line.words, &mut bytes);
         let script = line.words.get(1).filter(|_| name.starts_with("evalsha")).map(|sha| text(sha));
         let line::Line { unix_micros, database, client, .. } = *line;
-        Ok(Self { unix_micros, database, client: client.into(), name, role, bytes, script })
+        Ok(Self {
+            line_number,
+            unix_micros,
+            database,
+            client: client.into(),
+            name,
+            role,
+            bytes,
+            script,
+        })
     }
 }
 
@@ -143,15 +180,17 @@ mod tests {
         1.000004 [0 a:1] \"CONFIG\" \"SET\" \"a\" \"b\"\n\
         1.000005 [2 b:1] \"client\" \"setname\" \"w\"\n";
 
-    /// The commands in RESP, the counts of skipped lines, and any error.
-    fn read(bytes: impl Into<Vec<u8>>) -> (Vec<u8>, Vec<(Skip, u64)>, Option<String>) {
+    /// The commands in RESP, the skipped lines, and any error.
+    fn read(bytes: impl Into<Vec<u8>>) -> (Vec<u8>, Vec<Skip>, Option<String>) {
         let mut recording =
             Recording::of(Box::new(io::Cursor::new(bytes.into())), "f".into()).unwrap();
-        let mut commands = Vec::new();
+        let (mut commands, mut skipped) = (Vec::new(), Vec::new());
         loop {
-            match recording.next() {
-                Ok(Some(recorded)) => commands.extend(recorded.bytes),
-                end => return (commands, recording.skipped.into_iter().collect(), end.err()),
+            let batch = recording.next_batch();
+            commands.extend(batch.commands.into_iter().flat_map(|recorded| recorded.bytes));
+            skipped.extend(batch.skipped);
+            if let Some(end) = batch.end {
+                return (commands, skipped, end.err());
             }
         }
     }
@@ -160,7 +199,7 @@ mod tests {
     fn a_file_gives_the_same_commands_however_it_was_saved() {
         let clean = read(CLEAN);
         assert!(clean.0.starts_with("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\n\u{e9}\r\n*3".as_bytes()));
-        assert_eq!(clean.1, [(Skip::Lua, 1), (Skip::Flush, 2), (Skip::Administration, 1)]);
+        assert_eq!(clean.1, [Skip::Lua, Skip::Flush, Skip::Flush, Skip::Administration]);
         assert_eq!(clean.2, None);
         let windows = format!("\u{feff}{}", CLEAN.replace('\n', "\r\n"));
         let utf_16 = |order: fn(u16) -> [u8; 2]| windows.encode_utf16().flat_map(order).collect();
@@ -182,7 +221,7 @@ mod tests {
         let cut = format!("{CLEAN}1.000006 [0 a:1] \"SET\" \"k");
         let (commands, skipped, error) = read(cut.clone());
         assert_eq!((commands, error), (read(CLEAN).0, None));
-        assert!(skipped.contains(&(Skip::IncompleteLastLine, 1)));
+        assert!(skipped.contains(&Skip::IncompleteLastLine));
         let error = read(cut + "\n" + CLEAN).2.unwrap();
         assert!(error.starts_with("f, line 8: a quotation mark is missing"), "{error}");
     }

@@ -19,6 +19,7 @@ impl Report {
             replay
                 .lines()
                 .try_for_each(|(name, text)| writeln!(out, "{name:12} {}", escaped(&text)))?;
+            writeln!(out, "load         open loop: {}", self.describe_lag())?;
         } else {
             self.print_load(out)?;
         }
@@ -46,9 +47,7 @@ impl Report {
             let verdict = if threshold.passed { "passed" } else { "MISSED" };
             writeln!(out, "{verdict:12} --{}: {}", threshold.flag, threshold.detail)?;
         }
-        if let Some(shortfall) =
-            self.shortfall.as_ref().filter(|_| !self.errors.has_failed_requests())
-        {
+        if let Some(shortfall) = self.shortfall.as_ref().filter(|_| !self.has_unaccepted_errors) {
             writeln!(out, "rate missed  {}", escaped(shortfall))?;
         }
         self.lag_warning.iter().try_for_each(|warning| writeln!(out, "INVALID      {warning}"))
@@ -60,13 +59,18 @@ impl Report {
         writeln!(out, "target       {target}, {ratio}, {keys} keys {dist}, seed {seed}")?;
         let connections = count_phrase(*connections, "connection", "connections");
         let threads = count_phrase(*threads, "thread", "threads");
-        let [p99, max] =
-            [self.generator.lag_p99_us, self.generator.lag_max_us].map(|us| micros(us as f64));
         let load =
             self.rate.map_or("closed loop: a slow answer delays the next request".into(), |rate| {
-                format!("open loop: {rate}/s scheduled; lag p99 {p99}, max {max}")
+                format!("open loop: {rate}/s scheduled; {}", self.describe_lag())
             });
         writeln!(out, "load         {connections}, pipeline {pipeline}, {threads}, {load}")
+    }
+
+    /// How late loadgen itself has sent its requests.
+    fn describe_lag(&self) -> String {
+        let [p99, max] =
+            [self.generator.lag_p99_us, self.generator.lag_max_us].map(|us| micros(us as f64));
+        format!("lag p99 {p99}, max {max}")
     }
 
     /// Prints the error counts and the first error, after any misses, redirects and crowded sends.

@@ -1,18 +1,14 @@
 //! Which targets a worker's clients are connected to, and when they connect again.
 
-use std::io::{self, ErrorKind};
 use std::ops::Range;
 
 use super::Worker;
 use crate::bench::generator::Generator;
 use crate::bench::plan::Plan;
-use crate::clock::SECOND;
+use crate::link::LinkError;
 use crate::pool::LinkEventHandler as _;
+use crate::spread::STALL_NANOS_MAX;
 use crate::target::ProtocolKind;
-
-/// A client leaves a target that has not replied for this long, if there is another. A node of
-/// Piccolo replies within 5 s even without a leader.
-const STALL_NANOS_MAX: u64 = 6 * SECOND;
 
 /// The number of a thread's client among the clients of all threads.
 pub(super) fn client_number(plan: &Plan, thread: usize, client: usize) -> usize {
@@ -40,16 +36,18 @@ impl<G: Generator> Worker<'_, G> {
         self.pending_reconnects.push((if may_work { now } else { now + delay }, link));
     }
 
-    /// A machine that is frozen or cut off does not close its connections.
+    /// A machine that is frozen or cut off does not close its connections. A client that routes
+    /// by slot has nowhere else to go.
     pub(super) fn leave_stalled_targets(&mut self, now: u64) -> Result<(), String> {
-        if self.pool.slots.nodes().len() == 1 {
+        if self.pool.slots.nodes().len() == 1
+            || self.plan.target.protocol == ProtocolKind::RespCluster
+        {
             return Ok(());
         }
         for link in 0..self.pool.links.len() {
             let oldest = self.pool.links[link].in_flight().front();
             if oldest.is_some_and(|request| now > request.sent_at + STALL_NANOS_MAX) {
-                let why = format!("no reply within {} s", STALL_NANOS_MAX / SECOND);
-                self.on_link_error(link, &io::Error::new(ErrorKind::TimedOut, why).into())?;
+                self.on_link_error(link, &LinkError::Stalled)?;
             }
         }
         Ok(())

@@ -42,7 +42,7 @@ fn a_join_lasts_until_its_last_slot_and_has_the_replies_of_its_pauses() {
         (80, "a:alive:8 b:alive:2"),
         (100, "a:alive:5 b:alive:5"),
     ];
-    let rows = play(&changes, &[(5, 0), (50, 100), (90, 0), (120, 0), (190, 200)]);
+    let rows = play(&changes, &[(5, 0), (50, 100), (90, 0), (103, 0), (120, 0), (190, 200)]);
     assert_eq!(rows, ["join of b at 1 s for 9 s: 1 errors, 100 ms"]);
 }
 
@@ -60,6 +60,23 @@ fn a_crash_dates_from_the_first_request_that_it_has_harmed() {
     assert_eq!(play(&changes, &[(2, 0), (50, 0)]), by_error);
     let by_stall = play(&changes, &[(77, 2000)]);
     assert_eq!(by_stall[0], "crash of b at 5.8 s for 1.9 s: 0 errors, 2.01 s");
+}
+
+#[test]
+fn a_failover_that_is_seen_before_its_crash_is_no_change_of_the_slot_map() {
+    let mut changes = [
+        (0, "a:alive:5 b:alive:5"),
+        (27, "a:alive:8 b:alive:2"),
+        (28, "a:alive:10 b:alive:0"),
+        (30, "a:alive:10 b:suspect:0"),
+    ];
+    let rows = [
+        "crash of b at 2 s for 0.8 s: 0 errors, 803 ms",
+        "failover of b at 2.6 s for 0.2 s: 0 errors, 803 ms",
+    ];
+    assert_eq!(play(&changes, &[(27, 800)]), rows);
+    (changes[1].1, changes[2].1) = ("a:alive:8 b:suspect:2", changes[3].1);
+    assert_eq!(play(&changes, &[(27, 800)]), rows);
 }
 
 #[test]
