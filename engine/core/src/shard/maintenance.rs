@@ -320,8 +320,9 @@ impl Maintenance {
             }
         });
         if self.retransmits.is_idle() {
-            let lag = self.replication_lag.end_round();
-            env.context.own_shared_counters().replication_lag_micros.set(lag.as_micros() as u64);
+            let (context, lag) = (&env.context, self.replication_lag.end_round());
+            let published = context.own_shared_counters();
+            published.replication_lag_micros.set(lag.as_micros() as u64);
             self.quorum_loss.recover_lost_slots(slots, env);
             self.quorum_loss.recreate_lost_slots(slots, env, &self.slot_counter.slots_missing_here);
             for warning in env.context.losses.take_due_warnings(env.context.index, now) {

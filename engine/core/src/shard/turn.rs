@@ -82,7 +82,8 @@ impl Shard {
         self.clients.end_turn(&self.slots, &mut self.env);
         self.slots.write_wal(&self.env.context);
         if let Some(history) = &mut self.slots.observers.history {
-            wake_waiting_polls(history, &mut self.clients.connections.task_queue, &mut self.env);
+            let tasks = &mut self.clients.connections.task_queue;
+            wake_waiting_polls(history, |task| tasks.wake(task), &mut self.env);
         }
         self.slots.lazy_free.free_dropped_tables();
         let context = &mut self.env.context;

@@ -10,7 +10,7 @@
 //! | [`attempt`] | the steps that take locks, and those of the two-phase commit |
 //! | [`submit`], [`group_commit`] | the batches of a hot slot: at the sender, and at its leader |
 //! | [`forwarded`] | the transactions of other nodes' clients, if this node leads all their slots |
-//! | [`queues`] | the submitted transactions that wait or run in this shard |
+//! | [`submission`], [`queues`] | a submitted transaction; those that wait or run in this shard |
 //! | [`pipelined`] | the batches of one connection |
 //! | [`passes`] | runs scripts on guessed replies, so that their calls share rounds |
 //! | [`permission`] | checks that no administrator has stopped the client meanwhile |
@@ -20,7 +20,7 @@
 //! | [`on_copies`] | runs many commands on few keys at the coordinator |
 //! | [`time`] | the time at which all slots run an attempt |
 //! | [`values`] | reads and writes values, in pages if they are large |
-//! | [`resolution`] | finishes or aborts an attempt that has intents, also without its coordinator |
+//! | [`resolution`] | finishes or aborts an attempt with intents, also without its coordinator |
 
 pub(crate) mod attempt;
 pub(super) mod batch;
@@ -39,6 +39,7 @@ pub(crate) mod queues;
 pub(crate) mod resolution;
 pub(super) mod retries;
 mod single;
+mod submission;
 pub(crate) mod submit;
 mod time;
 mod values;

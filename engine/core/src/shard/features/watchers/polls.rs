@@ -17,7 +17,6 @@ use crate::shard::context::members::{Members, NodeView};
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::shard_request::{ShardRequest, TaskId};
-use crate::shard::runtime::task_runner::queue::TaskQueue;
 use crate::shard::transport::ConnectionId;
 
 /// How long the history is kept without a poll.
@@ -63,7 +62,7 @@ pub(crate) fn await_steps(
 #[inline(never)]
 pub(crate) fn wake_waiting_polls(
     history: &mut WatcherHistory,
-    own_tasks: &mut TaskQueue,
+    mut wake_own_task: impl FnMut(TaskId),
     env: &mut ShardEnv,
 ) {
     if history.waiting_polls.next_seq == history.recent_committed_changes.next_seq()
@@ -73,7 +72,7 @@ pub(crate) fn wake_waiting_polls(
     }
     for ((shard, _), (task, _)) in std::mem::take(&mut history.waiting_polls.tasks) {
         if shard == env.context.index {
-            own_tasks.wake(task);
+            wake_own_task(task);
         } else {
             env.mesh.notify(shard, ShardRequest::Wake(task));
         }

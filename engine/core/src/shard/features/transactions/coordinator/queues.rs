@@ -10,13 +10,14 @@ use piccolo_schema::time::Moment;
 
 use super::forwarded::{Forwarded, common_leader};
 use super::group_commit;
+use super::submission::Submission;
 use super::submit::HOT_TIME;
 use crate::shard::clients::Clients;
 use crate::shard::clients::connection::Connections;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::scripts::kill;
-use crate::shard::features::transactions::leader::submissions::{Submission, Submissions};
+use crate::shard::features::transactions::leader::submissions::Submissions;
 use crate::shard::features::transactions::member::MEMBER_BYTES_MAX;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::shard_request::TaskId;
@@ -177,8 +178,10 @@ pub(crate) fn admit_arrivals(connections: &mut Connections) {
     connections.task_queue.spawn(|| async {
         with_clients(|Clients { connections, submissions, forwarder, .. }, slots, env| {
             let Submissions { steps, messages } = std::mem::take(&mut *slots.submissions);
-            for submission in steps {
-                submissions.add(connections, &slots.replicas, env, submission);
+            for arrival in steps {
+                if let Some(submission) = Submission::decode(env, arrival) {
+                    submissions.add(connections, &slots.replicas, env, submission);
+                }
             }
             for (message, from, requester) in messages {
                 match message {

@@ -373,7 +373,8 @@ impl Superseded {
         let is_superseded = |range: &&Range<usize>| {
             matches!(records::take_next(&mut &records[range.start..]),
                 Ok(Some((of, record))) if !matches!(record, Record::Delete(_))
-                    && rename_of_hidden_key(of, record).map_or(of, |hidden| hidden.database) == database)
+                    && rename_of_hidden_key(of, record).map_or(of, |hidden| hidden.database)
+                        == database)
         };
         for range in ranges.iter().rev().take_while(is_superseded) {
             self.renames_hidden_key |= hidden_key_in(&records[range.clone()]).is_some();
