@@ -36,8 +36,8 @@ impl HostAndPort {
     }
 }
 
-/// Rewrites `-h` without a host to a flag for help, and inserts the command `run` if a flag or a target
-/// comes first.
+/// Rewrites `-h` without a host to a flag for help, and inserts the command `run` if a flag or a
+/// target comes first.
 pub(crate) fn normalize_args(mut args: Vec<OsString>) -> Vec<OsString> {
     let is_flag = |arg: &OsString| arg.as_encoded_bytes().starts_with(b"-");
     let commands = ["run", "replay", "load", "verify", "sweep"];

@@ -120,7 +120,8 @@ impl Plan {
         let differs = |it: &&Target| (it.protocol, it.is_tls) != (target.protocol, target.is_tls);
         if let Some(other) = self.other_targets.iter().find(differs) {
             return Err(format!(
-                "{target} and {other} differ in their protocol: use one for all targets, or `loadgen compare`"
+                "{target} and {other} differ in their protocol: use one for all targets, \
+                 or `loadgen compare`"
             ));
         }
         if !target.protocol.is_resp()

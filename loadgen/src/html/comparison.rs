@@ -59,7 +59,8 @@ fn describe_bars(comparison: &Comparison) -> String {
     let plural = if comparison.interleaved { "interleaved runs" } else { "runs" };
     let runs = count_phrase(comparison.targets[0].runs.len(), "run", plural);
     format!(
-        "Bars: median of {runs}. Whiskers: range. In parentheses: median ratio to the first bar by round."
+        "Bars: median of {runs}. Whiskers: range. In parentheses: median ratio to the first \
+         bar by round."
     )
 }
 

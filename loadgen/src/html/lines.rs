@@ -135,7 +135,8 @@ impl LineChart {
                 let (dx, anchor) = if x < 75.0 { (4, "start") } else { (-4, "end") };
                 format!(
                     "<line class=\"rule\" x1=\"{x:.2}%\" x2=\"{x:.2}%\" y1=\"{}\" y2=\"100%\"/>\
-                     <rect class=\"event\" x=\"{x:.2}%\" width=\"{width:.2}%\" y=\"{}\" height=\"3\"/>\
+                     <rect class=\"event\" x=\"{x:.2}%\" width=\"{width:.2}%\" y=\"{}\" \
+                     height=\"3\"/>\
                      <text class=\"strong halo\" x=\"{x:.2}%\" dx=\"{dx}\" y=\"{}\" \
                      text-anchor=\"{anchor}\">{label}</text>",
                     y - 16,

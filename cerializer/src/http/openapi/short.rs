@@ -19,8 +19,8 @@ const OMITTED_OPERATIONS: [&str; 7] = [
     "subscribeUpstashPattern",
 ];
 const COLLECTIONS: [&str; 4] = ["Hash", "List", "Set", "SortedSet"];
-const NOTE: &str = " This description omits `HEAD`, the paths below `/v1/db/N/` for other databases, \
-    and the rarer forms of bodies. `/openapi.json` has them all.";
+const NOTE: &str = " This description omits `HEAD`, the paths below `/v1/db/N/` for other \
+    databases, and the rarer forms of bodies. `/openapi.json` has them all.";
 
 pub(super) fn of(mut spec: Value) -> Value {
     let description = spec["info"]["description"].as_str().unwrap_or_default();

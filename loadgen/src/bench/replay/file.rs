@@ -48,6 +48,7 @@ pub(super) struct Recording {
     name: String,
     /// Windows PowerShell redirects output in UTF-16.
     is_utf_16: bool,
+    line_end: u8,
     line: Vec<u8>,
     line_number: u64,
 }
@@ -70,8 +71,10 @@ impl Recording {
             return Err(format!("{name} is compressed: use `zcat FILE | loadgen replay - TARGET`"));
         }
         let is_utf_16 = UTF_16_MARKS.iter().any(|mark| start.starts_with(mark));
+        let has_only_cr = start.contains(&b'\r') && !start.contains(&b'\n');
+        let line_end = if has_only_cr { b'\r' } else { b'\n' };
         input.consume(if is_utf_16 { 2 } else { 0 });
-        Ok(Self { input, name, is_utf_16, line: Vec::new(), line_number: 0 })
+        Ok(Self { input, name, is_utf_16, line_end, line: Vec::new(), line_number: 0 })
     }
 
     /// Waits for one line, and adds those that are buffered.
@@ -83,7 +86,7 @@ impl Recording {
             if is_more != Ok(true) {
                 batch.end = Some(is_more.map(drop).map_err(|why| self.describe(&why)));
             }
-            if batch.end.is_some() || !self.input.buffer().contains(&b'\n') {
+            if batch.end.is_some() || !self.input.buffer().contains(&self.line_end) {
                 return batch;
             }
         }
@@ -100,7 +103,7 @@ impl Recording {
         if text == b"Error: Server closed the connection" {
             return Ok(());
         }
-        let is_cut_off = !self.line.ends_with(b"\n") && text[0].is_ascii_digit();
+        let is_cut_off = !self.line.ends_with(&[self.line_end]) && text[0].is_ascii_digit();
         let recorded = match line::parse(text) {
             Ok(line) => Recorded::of(&line, self.line_number),
             Err(_) if is_cut_off => Err(Skip::IncompleteLastLine),
@@ -121,7 +124,7 @@ impl Recording {
         self.line.clear();
         self.line.shrink_to(BUFFER_BYTES);
         self.line_number += 1;
-        let read = (&mut self.input).take(LINE_BYTES_MAX).read_until(b'\n', &mut self.line);
+        let read = (&mut self.input).take(LINE_BYTES_MAX).read_until(self.line_end, &mut self.line);
         let length = read.map_err(|error| error.to_string())?;
         if length as u64 == LINE_BYTES_MAX {
             return Err(format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20));
@@ -139,7 +142,8 @@ impl Recording {
     fn describe(&self, why: &str) -> String {
         let Self { name, line_number, .. } = self;
         format!(
-            "{name}, line {line_number}: {why}; only what `redis-cli monitor` prints can be replayed"
+            "{name}, line {line_number}: {why}; only what `redis-cli monitor` prints can be \
+             replayed"
         )
     }
 }
@@ -203,7 +207,9 @@ mod tests {
         assert_eq!(clean.2, None);
         let windows = format!("\u{feff}{}", CLEAN.replace('\n', "\r\n"));
         let utf_16 = |order: fn(u16) -> [u8; 2]| windows.encode_utf16().flat_map(order).collect();
-        let variants: [Vec<u8>; 6] = [
+        let variants: [Vec<u8>; 8] = [
+            CLEAN.replace('\n', "\r").into(),
+            format!("{CLEAN}Error: Server closed the connection\n").into(),
             windows.clone().into(),
             utf_16(u16::to_le_bytes),
             utf_16(u16::to_be_bytes),

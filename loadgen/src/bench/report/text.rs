@@ -19,7 +19,9 @@ impl Report {
             replay
                 .lines()
                 .try_for_each(|(name, text)| writeln!(out, "{name:12} {}", escaped(&text)))?;
-            writeln!(out, "load         open loop: {}", self.describe_lag())?;
+            if self.generator.lag_max_us > 0 {
+                writeln!(out, "load         open loop: {}", self.describe_lag())?;
+            }
         } else {
             self.print_load(out)?;
         }
