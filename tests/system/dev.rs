@@ -334,7 +334,7 @@ fn dev_stops_the_build_at_ctrl_c() {
     let mut dev = Dev::spawn(command, &folder, free_ports(), &[]);
     dev.expect("compiling");
     dev.interrupt();
-    assert!(!dev.process.printed().contains("nodes are starting"), "{}", dev.process.printed());
+    assert!(!dev.process.printed().contains(READY), "{}", dev.process.printed());
 }
 
 #[test]

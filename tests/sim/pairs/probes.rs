@@ -6,13 +6,14 @@ use std::time::Duration;
 use piccolo_command::pubsub::directory::slot_of_channel;
 use piccolo_schema::ids::Slot;
 
-use super::SECOND;
 use super::exceptions::{EXCEPTIONS, Exception, Failure};
 use super::load::{LOGIN, key, large_write};
 use super::oracle::{Oracle, Service};
+use super::plan::Fault;
 use super::report::Kind;
 use super::testbed::Testbed;
 use super::verdicts::{self, Experience};
+use super::{Condition, SECOND};
 use crate::reply::Value;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -105,7 +106,10 @@ impl<'a> Round<'a> {
         self.check_messages(&writable);
         // A round can be shorter than the failover during which a node reports `Down`.
         if !were_reads_slow && self.experiences.values().any(Experience::is_down_but_reads) {
-            self.testbed.run(REPLY_TIME_MAX);
+            // A slow node needs up to 2 s to count its slots, and so to report an outage's end.
+            let is_slow = |fault: &Fault| fault.condition == Condition::SlowNode;
+            let census = 2 * SECOND * u32::from(self.oracle.faults.iter().any(is_slow));
+            self.testbed.run(REPLY_TIME_MAX + census);
             self.sample_verdicts();
         }
         verdicts::check(self.testbed, self.oracle, &self.experiences, were_reads_slow);
