@@ -509,7 +509,7 @@ BATCHES = [
            "self.time = AttemptTime::new(earlier.time, task::now()); "
            "return self.wait_for_slots(&earlier.contended_slots).await;",
            unit("core", "no_member_runs_at_a_time_before")),
-    Mutant("an expired member stays queued", PARTICIPANT + "/submissions.rs",
+    Mutant("an expired member stays queued", COORDINATOR + "/submission.rs",
            "now + deadline.since(now) / 2,", "now + deadline.since(now) * 9,",
            unit("core", "an_expired_member")),
     Mutant("the Commit of a batch has no deadline", COORDINATOR + "/batch.rs",
