@@ -9,6 +9,7 @@
 pub mod backup;
 pub mod cluster_backup;
 pub mod dev;
+mod help;
 mod node_config;
 mod redis_server;
 mod run;
@@ -50,19 +51,19 @@ pub(crate) enum CommandLine {
         #[arg(allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Run a development cluster on this machine
+    /// Run a cluster on this machine, and experiment with it
     ///
-    /// While it runs, type `kill 2`, `restart 2` or `add` to see a failover or a join; `help` lists
+    /// While it runs, type `load` to start clients, and then `kill 2`, `cut 2`, `pause 2`, `heal`,
+    /// `add` or `leave 3`. dev reports what the cluster did and what the clients saw. `help` lists
     /// all commands.
     Dev {
         #[command(flatten)]
         flags: dev::DevFlags,
-        /// Serve only TLS, with a certificate from a throwaway authority
+        /// Serve only TLS, with a certificate from a throwaway authority; implies --no-proxy
         #[arg(id = dev::TLS_FLAG, long)]
         tls: bool,
-        /// Run a cache: one replica of each key, and a crash costs only misses
-        #[arg(long, conflicts_with = "data_dir")]
-        cache: bool,
+        #[command(flatten)]
+        mode: dev::ModeFlags,
     },
     Call(piccolo_cli::call::CallArguments),
     /// Show the cluster's health (OK, DEGRADED or DOWN), and what to do first

@@ -1,17 +1,23 @@
 //! `piccolo dev`: runs a local development cluster, one process per node.
 //!
 //! `startup` brings the cluster up, `supervisor` keeps the user informed and runs typed commands,
-//! and [`Cluster::stop`] takes it down.
+//! and [`Cluster::stop`] takes it down. The nodes reach each other through `proxy`, which can cut
+//! their links. `load` runs clients, and `narrator` says what the cluster does.
 
 mod cargo;
+mod cuts;
 mod events;
 mod input;
+mod load;
+mod narrator;
 mod node;
 mod plan;
 mod ports;
 mod probe;
 mod process;
+mod proxy;
 mod startup;
+mod stopwatch;
 mod supervisor;
 mod text;
 mod transport;
@@ -23,22 +29,27 @@ use std::time::Duration;
 
 use clap::Args;
 use log::LevelFilter;
+use piccolo_admin_api::status::MemberStatus;
 use piccolo_cli::CliError;
 use piccolo_cli::deadline::Deadline;
 use piccolo_program::value::level;
+use piccolo_schema::ids::NodeId;
 use piccolo_text::plural::names_phrase;
 
+use self::cuts::Cuts;
 use self::events::{Event, Events};
 use self::node::{Node, State};
 use self::plan::{CommandLineBuilder, ProcessPlan};
+use self::ports::Ports;
 use self::probe::Probe;
 use self::process::{Child, ProcessGroup};
+use self::proxy::Proxy;
 use self::startup::Interruption;
 use self::supervisor::Supervisor;
 use self::transport::Transport;
 use crate::config::Pin;
 
-/// Maximum number of nodes: more would show nothing new, and each takes four ports.
+/// Maximum number of nodes: more would show nothing new, and each takes five ports.
 const NODES_MAX: i64 = 32;
 
 /// How long the nodes get after SIGTERM, before they are killed. Short: all stop at once, so no
@@ -81,6 +92,20 @@ pub struct DevFlags {
     pub log_level: LevelFilter,
 }
 
+/// The further flags of `piccolo dev`: [`DevFlags`] is released, and cannot get fields.
+#[derive(Args, Debug, Clone, Default)]
+pub(crate) struct ModeFlags {
+    /// Run a cache: one replica of each key, and a crash costs only misses
+    #[arg(long, conflicts_with = "data_dir")]
+    cache: bool,
+    /// Let the leaders gather on one node if that saves round trips, as `serve` does
+    #[arg(long)]
+    gather_leaders: bool,
+    /// Connect the nodes directly, for benchmarks; `cut` needs the proxy between them
+    #[arg(long)]
+    no_proxy: bool,
+}
+
 /// The processes of a cluster. Call [`Cluster::stop`] after reporting the outcome of
 /// [`Cluster::run`]: stopping takes time.
 #[derive(Debug)]
@@ -94,6 +119,9 @@ pub struct Cluster {
     nodes: Vec<Node>,
     /// The REST gateway, while it runs.
     rest_gateway: Option<Child>,
+    /// Carries the traffic between the nodes, unless they are connected directly.
+    proxy: Option<Proxy>,
+    cuts: Cuts,
 }
 
 impl Cluster {
@@ -110,6 +138,8 @@ impl Cluster {
             process_group: ProcessGroup::new(),
             nodes: Vec::new(),
             rest_gateway: None,
+            proxy: None,
+            cuts: Cuts::default(),
         })
     }
 
@@ -126,9 +156,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Sets whether the nodes get `--cache`.
-    pub(super) fn set_cache(&mut self, is_cache: bool) {
-        self.planner.is_cache = is_cache;
+    pub(super) fn set_mode(&mut self, mode: ModeFlags) {
+        self.planner.mode = mode;
     }
 
     /// Starts the nodes and supervises them until a signal arrives or no node is left. Nodes may
@@ -139,6 +168,10 @@ impl Cluster {
     /// Before anything is started: a node's port is taken. During startup: a process exits or does
     /// not become ready. Later: all nodes are gone, and at least one of them crashed.
     pub fn run(&mut self, out: &mut dyn Write) -> Result<(), CliError> {
+        if self.planner.has_proxy() {
+            let failed = |error| CliError::System { what: "start the proxy", error };
+            self.proxy = Some(Proxy::start().map_err(failed)?);
+        }
         match startup::run(self, out) {
             Ok(()) => {}
             Err(Interruption::Signal) => return Ok(()),
@@ -196,14 +229,69 @@ impl Cluster {
         Child::start(plan, &self.process_group, self.events.sender.clone())
     }
 
+    /// Starts the node of that index, behind the proxy if there is one.
+    fn spawn_node(
+        &mut self,
+        index: usize,
+        ports: Ports,
+        seeds: &[SocketAddr],
+    ) -> Result<Child, CliError> {
+        if let Some(proxy) = &mut self.proxy {
+            let failed = |error| CliError::System { what: "listen for peers", error };
+            proxy.open(index, ports).map_err(failed)?;
+        }
+        let child = self.spawn(self.planner.node_process_plan(index, ports, seeds));
+        if let (Err(_), Some(proxy)) = (&child, &mut self.proxy) {
+            proxy.close(index, ports);
+        }
+        child
+    }
+
+    /// Records that the node's process has exited.
+    fn set_down(&mut self, index: usize, is_clean: bool) {
+        self.nodes[index].state = State::Down { is_clean };
+        if let Some(proxy) = &mut self.proxy {
+            proxy.close(index, self.nodes[index].ports);
+        }
+    }
+
+    /// Applies `change`, and returns its result.
+    fn change_cuts(&mut self, change: impl FnOnce(&mut Cuts) -> bool) -> bool {
+        let is_changed = change(&mut self.cuts);
+        if let Some(proxy) = &self.proxy {
+            proxy.set_cuts(&self.cuts);
+        }
+        is_changed
+    }
+
+    /// Whether the node runs, and is neither paused nor cut off from all other nodes.
+    fn is_reachable(&self, node: &Node) -> bool {
+        node.is_up() && !node.is_paused() && !self.cuts.isolates(node.index)
+    }
+
+    /// The members according to a reachable node. The proxy learns their ids.
+    fn fetch_members(&self) -> Option<Vec<MemberStatus>> {
+        let members = self.probe().fetch_members(&self.admin_addresses())?;
+        for member in &members {
+            if let Some(proxy) = &self.proxy
+                && let Some(index) = self.nodes.iter().position(|node| node.name() == member.name)
+                && let Ok(id) = u128::from_str_radix(&member.id, 16)
+            {
+                proxy.identify(NodeId(id), index);
+            }
+        }
+        Some(members)
+    }
+
     /// Names of the nodes that satisfy `predicate`.
     fn node_names_where(&self, predicate: impl Fn(&Node) -> bool) -> Vec<String> {
         self.nodes.iter().filter(|node| predicate(node)).map(Node::name).collect()
     }
 
-    /// Admin addresses of the nodes that are up.
+    /// Admin addresses of the reachable nodes.
     fn admin_addresses(&self) -> Vec<SocketAddr> {
-        self.nodes.iter().filter(|node| node.is_up()).map(|node| node.ports.admin()).collect()
+        let reachable = self.nodes.iter().filter(|node| self.is_reachable(node));
+        reachable.map(|node| node.ports.admin()).collect()
     }
 
     /// Peer addresses through which the node of that index joins: those of all other nodes, since

@@ -9,7 +9,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, CommandFactory, value_parser};
 use piccolo_tls::AuthClients;
 
-use super::CommandLine;
+use super::{CommandLine, help};
 use crate::config::{ADMIN_PORT, Address, GivenSettings, Host, file};
 
 const FLAG_ID: &str = "node-config";
@@ -21,7 +21,7 @@ const FLAG_ID: &str = "node-config";
 ///
 /// The command line or the file is invalid, or help was requested.
 pub fn parse_arguments(mut words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
-    let mut root = CommandLine::command();
+    let mut root = help::with_groups(CommandLine::command());
     let matches = root.try_get_matches_from_mut(&words)?;
     let Some((command, given, path)) = find_flag(&root, &matches) else { return Ok(matches) };
     let settings = file::read_given(path)

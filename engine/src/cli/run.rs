@@ -55,7 +55,7 @@ fn dispatch(out: &mut Stdout) -> Result<ExitCode, Failure> {
     match CommandLine::from_arg_matches(&matches)? {
         CommandLine::Serve(arguments) => return serve(*arguments, out),
         CommandLine::RedisServer { arguments } => return Ok(redis_server::run(&arguments)),
-        CommandLine::Dev { flags, tls, cache } => return run_dev_cluster(flags, tls, cache, out),
+        CommandLine::Dev { flags, tls, mode } => return run_dev_cluster(flags, tls, mode, out),
         CommandLine::Call(arguments) => return Ok(piccolo_cli::call::run(arguments)),
         CommandLine::Status { flags, mode } => {
             return Ok(mode.run(&flags, terminal::is_colored(), out)?.into());
@@ -90,11 +90,11 @@ fn back_up(matches: &ArgMatches, out: &mut Stdout) -> Result<(), Failure> {
 fn run_dev_cluster(
     flags: dev::DevFlags,
     tls: bool,
-    cache: bool,
+    mode: dev::ModeFlags,
     out: &mut Stdout,
 ) -> Result<ExitCode, Failure> {
     let mut cluster = if tls { dev::Cluster::with_tls(flags) } else { dev::Cluster::of(flags) }?;
-    cluster.set_cache(cache);
+    cluster.set_mode(mode);
     // Print the error first: stopping the nodes can take a while.
     let code = report(cluster.run(out));
     cluster.stop(out);

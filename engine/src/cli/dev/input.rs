@@ -9,6 +9,7 @@ use piccolo_cli::deadline::pause;
 use piccolo_cli::terminal::is_foreground;
 
 use super::events::Event;
+use super::load::RATE_MAX;
 use super::plan::REST_GATEWAY_PROGRAM;
 
 /// Maximum length of an input line; longer lines are split.
@@ -28,6 +29,18 @@ pub(super) enum Command {
     Restart(TargetProcess),
     /// Start one more node, which joins the cluster.
     Add,
+    /// Decommission the node of that index.
+    Leave(usize),
+    /// Remove a dead member permanently.
+    Remove(usize),
+    /// Suspend a node with SIGSTOP, for some time or until `Heal`.
+    Pause(usize, Option<Duration>),
+    /// Cut a node off from another one, or from all others.
+    Cut(usize, Option<usize>),
+    /// End the cuts and the pause of a node, or of all nodes.
+    Heal(Option<usize>),
+    /// Set the requests per second of the load, where 0 stops it; without a rate, start or stop it.
+    Load(Option<u32>),
     Help,
     /// Stop all processes and exit, as Ctrl-C does.
     Quit,
@@ -51,6 +64,16 @@ impl Command {
             let target = if let [word] = arguments { TargetProcess::parse(word) } else { None };
             target.ok_or_else(|| format!("`{verb}` takes a node's number or `rest`: `{verb} 2`"))
         };
+        let usage = || match verb {
+            "pause" => "`pause` takes a node's number, and optionally seconds: `pause 2 5`".into(),
+            "cut" => "`cut` takes a node's number, or two different ones: `cut 1 2`".into(),
+            "load" => {
+                format!("`load` takes `off`, or up to {RATE_MAX} requests a second: `load 500`")
+            }
+            "add" | "quit" | "exit" => format!("`{verb}` takes no argument: type only `{verb}`"),
+            _ => format!("`{verb}` takes one node's number: `{verb} 2`"),
+        };
+        let node = |word: &str| parse_node_index(word).ok_or_else(usage);
         Ok(Some(match (verb, arguments) {
             ("kill", _) => Self::Kill(target()?),
             ("stop", _) => Self::Stop(target()?),
@@ -58,6 +81,25 @@ impl Command {
             ("add", []) => Self::Add,
             ("help" | "?", _) => Self::Help,
             ("quit" | "exit", []) => Self::Quit,
+            ("leave", [word]) => Self::Leave(node(word)?),
+            ("remove", [word]) => Self::Remove(node(word)?),
+            ("pause", [word]) => Self::Pause(node(word)?, None),
+            ("pause", [word, seconds]) => {
+                Self::Pause(node(word)?, Some(parse_seconds(seconds).ok_or_else(usage)?))
+            }
+            ("cut", [word]) => Self::Cut(node(word)?, None),
+            ("cut", [one, other]) if node(one) != node(other) => {
+                Self::Cut(node(one)?, Some(node(other)?))
+            }
+            ("heal" | "resume", []) => Self::Heal(None),
+            ("heal" | "resume", [word]) => Self::Heal(Some(node(word)?)),
+            ("load", []) => Self::Load(None),
+            ("load", [rate]) => Self::Load(Some(parse_rate(rate).ok_or_else(usage)?)),
+            (
+                "add" | "quit" | "exit" | "leave" | "remove" | "pause" | "cut" | "heal" | "resume"
+                | "load",
+                _,
+            ) => return Err(usage()),
             _ => {
                 let line = line.trim();
                 return Err(format!(
@@ -74,9 +116,28 @@ impl TargetProcess {
         if word == "rest" || word == REST_GATEWAY_PROGRAM {
             return Some(Self::Cerializer);
         }
-        let number: usize = word.strip_prefix("node-").unwrap_or(word).parse().ok()?;
-        number.checked_sub(1).map(Self::Node)
+        parse_node_index(word).map(Self::Node)
     }
+}
+
+fn parse_node_index(word: &str) -> Option<usize> {
+    word.strip_prefix("node-").unwrap_or(word).parse::<usize>().ok()?.checked_sub(1)
+}
+
+/// Parses a positive time such as `5`, `0.5` or `5s`.
+fn parse_seconds(word: &str) -> Option<Duration> {
+    let seconds = word.strip_suffix('s').unwrap_or(word).parse().ok()?;
+    Duration::try_from_secs_f64(seconds).ok().filter(|duration| !duration.is_zero())
+}
+
+/// Parses `off`, `500` or `2k`.
+fn parse_rate(word: &str) -> Option<u32> {
+    let rate = match word.strip_suffix('k') {
+        _ if word == "off" || word == "stop" => 0,
+        Some(thousands) => thousands.parse::<u32>().ok()?.checked_mul(1000)?,
+        None => word.parse().ok()?,
+    };
+    (rate <= RATE_MAX).then_some(rate)
 }
 
 /// Makes each line of standard input an event, until the input ends or fails.
@@ -133,6 +194,13 @@ mod tests {
             ("  stop node-1\r\n", Command::Stop(TargetProcess::Node(0))),
             ("restart rest", Command::Restart(TargetProcess::Cerializer)),
             ("add", Command::Add),
+            ("leave node-3", Command::Leave(2)),
+            ("pause 2 0.5", Command::Pause(1, Some(Duration::from_millis(500)))),
+            ("cut 2", Command::Cut(1, None)),
+            ("cut node-1 3", Command::Cut(0, Some(2))),
+            ("resume 2", Command::Heal(Some(1))),
+            ("load 2k", Command::Load(Some(2000))),
+            ("load off", Command::Load(Some(0))),
         ] {
             assert_eq!(Command::parse(line), Ok(Some(command)));
         }
@@ -143,6 +211,18 @@ mod tests {
     fn a_wrong_line_is_no_command() {
         for line in ["kill", "kill 0", "kill -9 2", "kill 1 2", "stop all", "add 2", "GET k"] {
             assert!(Command::parse(line).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn wrong_arguments_get_an_example_that_is_right() {
+        let cuts = ["cut", "cut rest", "cut 2 node-2", "cut 1 x", "cut 1 2 3", "heal 0", "leave"];
+        let pauses = ["pause 2 0", "pause 2 -1", "pause 2 inf", "pause 2 nan"];
+        for line in [&cuts[..], &pauses, &["load -1", "load 101k", "load 9999999k"]].concat() {
+            let error = Command::parse(line).unwrap_err();
+            let example = error.rsplit('`').nth(1).unwrap();
+            assert_eq!(example.split(' ').next(), line.split(' ').next(), "{error}");
+            assert!(Command::parse(example).is_ok(), "{error}");
         }
     }
 }

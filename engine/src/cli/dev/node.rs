@@ -36,6 +36,10 @@ impl Node {
         !matches!(self.state, State::Down { .. })
     }
 
+    pub(super) fn is_paused(&self) -> bool {
+        matches!(&self.state, State::Child(child) if child.is_paused())
+    }
+
     /// `None` if the node is down or was started outside `dev`.
     pub(super) fn pid(&self) -> Option<u32> {
         if let State::Child(child) = &self.state { Some(child.pid()) } else { None }

@@ -9,7 +9,7 @@ use piccolo_text::shell::quoted;
 
 use super::ports::{Ports, loopback_address};
 use super::transport::Transport;
-use super::{DevFlags, node};
+use super::{DevFlags, ModeFlags, node};
 
 /// The program that serves REST.
 pub(super) const REST_GATEWAY_PROGRAM: &str = "cerializer";
@@ -31,7 +31,7 @@ pub(super) struct ProcessPlan {
 pub(super) struct CommandLineBuilder {
     pub(super) flags: DevFlags,
     pub(super) transport: Transport,
-    pub(super) is_cache: bool,
+    pub(super) mode: ModeFlags,
     /// The path of the running `piccolo` executable. Looked up once: the kernel no longer names a
     /// file that a build has replaced.
     pub(super) program: PathBuf,
@@ -47,10 +47,16 @@ impl CommandLineBuilder {
         Ok(Self {
             flags,
             transport: Transport::default(),
-            is_cache: false,
+            mode: ModeFlags::default(),
             program,
             program_as_typed_in_shell,
         })
+    }
+
+    /// Whether the nodes reach each other through the proxy. With TLS, the proxy could not read
+    /// which node has opened a link.
+    pub(super) fn has_proxy(&self) -> bool {
+        !self.mode.no_proxy && !self.transport.is_tls()
     }
 
     /// The process for the node of that index. Without `seeds` it creates the cluster.
@@ -60,8 +66,10 @@ impl CommandLineBuilder {
         ports: Ports,
         seeds: &[SocketAddr],
     ) -> ProcessPlan {
-        let mut arguments = self.serve_arguments(index, ports, seeds);
+        let peer = if self.has_proxy() { ports.behind_proxy() } else { ports.peer() };
+        let mut arguments = self.serve_arguments(index, ports, peer, seeds);
         let more = [
+            format!("--advertise-peer={}", ports.peer()),
             format!("--cluster-client={}", ports.cluster_client()),
             format!("--log-level={}", self.flags.log_level),
             // An idle cluster gets its first replicas sooner. The pace still spares clients.
@@ -71,14 +79,15 @@ impl CommandLineBuilder {
         ProcessPlan { name: node::name(index), program: self.program.clone(), arguments }
     }
 
-    /// A line that starts the same node from a shell, with the defaults for logs and rebalancing.
+    /// A line that starts the same node from a shell, with the defaults for logs and rebalancing,
+    /// and without the proxy.
     pub(super) fn node_command_line(
         &self,
         index: usize,
         ports: Ports,
         seeds: &[SocketAddr],
     ) -> String {
-        let arguments = self.serve_arguments(index, ports, seeds);
+        let arguments = self.serve_arguments(index, ports, ports.peer(), seeds);
         let words: Vec<_> = arguments.iter().map(|word| quoted(&word.to_string_lossy())).collect();
         format!("{} {}", self.program_as_typed_in_shell, words.join(" "))
     }
@@ -97,12 +106,18 @@ impl CommandLineBuilder {
 
     /// The arguments of `piccolo serve`, with `--create` if `seeds` is empty and `--join`
     /// otherwise.
-    fn serve_arguments(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> Vec<OsString> {
+    fn serve_arguments(
+        &self,
+        index: usize,
+        ports: Ports,
+        peer: SocketAddr,
+        seeds: &[SocketAddr],
+    ) -> Vec<OsString> {
         let mut arguments = vec![OsString::from("serve")];
         let mut set = |flag: &str, value: String| arguments.extend([flag.into(), value.into()]);
         set("--name", node::name(index));
         set("--client", ports.client().to_string());
-        set("--peer", ports.peer().to_string());
+        set("--peer", peer.to_string());
         set("--admin", ports.admin().to_string());
         set("--shards", self.flags.shards.to_string());
         set("--pin", self.flags.pin.to_string());
@@ -111,7 +126,10 @@ impl CommandLineBuilder {
         } else {
             set("--join", with_commas(seeds.iter().copied()));
         }
-        if self.is_cache {
+        if !self.mode.gather_leaders {
+            arguments.extend(["--leader-placement", "spread"].map(OsString::from));
+        }
+        if self.mode.cache {
             arguments.extend(["--cache", "--max-memory", CACHE_MEMORY].map(OsString::from));
         }
         if let Some(path) = self.node_data_directory(index) {

@@ -1,10 +1,10 @@
-//! The queries that `piccolo dev` sends to the admin ports of its nodes.
+//! The requests that `piccolo dev` sends to the admin ports of its nodes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_admin_api::health::ClusterReply;
-use piccolo_admin_api::status::{MemberStatus, Status};
+use piccolo_admin_api::status::{MemberStatus, NodeHealth, SlotRangeStatus, Status};
 use piccolo_cli::CliError;
 use piccolo_cli::http;
 use piccolo_schema::ids::Slot;
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::transport::Transport;
 
 /// The timeout of one HTTP query. Short, since Ctrl-C is not handled meanwhile. Every query is
-/// retried.
+/// retried, and the user can repeat a command.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends the queries over the cluster's transport.
@@ -47,9 +47,11 @@ impl Probe<'_> {
         })
     }
 
-    /// The members according to the first of these nodes that answers.
+    /// The members according to the first of these nodes that answers and knows another member. A
+    /// node that has just started knows only itself.
     pub(super) fn fetch_members(self, admins: &[SocketAddr]) -> Option<Vec<MemberStatus>> {
-        admins.iter().find_map(|admin| self.get(*admin, "/v1/cluster/members"))
+        let mut lists = admins.iter().filter_map(|admin| self.get(*admin, "/v1/cluster/members"));
+        lists.find(|members: &Vec<MemberStatus>| members.len() >= admins.len().min(2))
     }
 
     /// Whether a node of that name answers there.
@@ -63,15 +65,37 @@ impl Probe<'_> {
         matches!(answer, Err(CliError::Unreachable { closed: true, .. }))
     }
 
-    /// Whether these nodes together lead every slot with a quorum, and each of them knows it. Only
-    /// a node's own count is used: for some seconds it still repeats a crashed node's last report.
-    pub(super) fn are_all_slots_served(self, admins: &[SocketAddr]) -> bool {
-        let all = u32::from(Slot::COUNT);
-        let led = admins.iter().map(|admin| {
-            let cluster: ClusterReply = self.get(*admin, "/v1/cluster")?;
-            let own = cluster.nodes.iter().find(|node| node.name == cluster.seen_by)?;
-            (cluster.slots_served() == all).then_some(own.slots_led)
-        });
-        led.sum::<Option<u32>>() == Some(all)
+    /// The cluster as each of these nodes sees it, if all of them answer.
+    pub(super) fn fetch_views(self, admins: &[SocketAddr]) -> Option<Vec<ClusterReply>> {
+        admins.iter().map(|admin| self.get(*admin, "/v1/cluster")).collect()
     }
+
+    /// The slots' leaders according to the first of these nodes that answers.
+    pub(super) fn fetch_slots(self, admins: &[SocketAddr]) -> Vec<SlotRangeStatus> {
+        admins.iter().find_map(|admin| self.get(*admin, "/v1/cluster/slots")).unwrap_or_default()
+    }
+
+    /// Asks this node to leave its cluster.
+    pub(super) fn start_leave(self, admin: SocketAddr) -> Result<(), CliError> {
+        http::post(&self.0.server(admin), "/v1/node/leave", TIMEOUT)
+    }
+
+    /// Asks this node to remove a dead member.
+    pub(super) fn remove_member(self, admin: SocketAddr, name: &str) -> Result<(), CliError> {
+        http::delete(&self.0.server(admin), &format!("/v1/cluster/members/{name}"), TIMEOUT)
+    }
+}
+
+/// Whether the nodes with these views together lead every slot with a quorum, and each knows it.
+pub(super) fn are_all_slots_served(views: &[ClusterReply]) -> bool {
+    let all = u32::from(Slot::COUNT);
+    let led = |view: &ClusterReply| {
+        own_health(view).filter(|_| view.slots_served() == all).map(|own| own.slots_led)
+    };
+    views.iter().map(led).sum::<Option<u32>>() == Some(all)
+}
+
+/// What a node says about itself. For some seconds it still repeats a crashed node's last report.
+pub(super) fn own_health(view: &ClusterReply) -> Option<&NodeHealth> {
+    view.nodes.iter().find(|node| node.name == view.seen_by)
 }

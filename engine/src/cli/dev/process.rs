@@ -19,15 +19,18 @@ use super::plan::ProcessPlan;
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
 /// The shell script that kills all children of `dev` if `dev` dies. `read` returns when `dev` exits
-/// and thereby closes the pipe. SIGTERM comes first so that nodes flush their WAL. A parent-death
-/// signal would need `pre_exec`, and would miss cargo's children.
-const WATCHDOG_SCRIPT: &str = "trap '' HUP TERM; read -r line; kill -TERM 0; sleep 3; kill -KILL 0";
+/// and thereby closes the pipe. SIGTERM comes first so that nodes flush their WAL, and paused
+/// nodes need SIGCONT for that. A parent-death signal would need `pre_exec`, and would miss cargo's
+/// children.
+const WATCHDOG_SCRIPT: &str =
+    "trap '' HUP TERM; read -r line; kill -TERM 0; kill -CONT 0; sleep 3; kill -KILL 0";
 
 /// A process that `dev` has started: a node, or the REST gateway cerializer.
 #[derive(Debug)]
 pub(super) struct Child {
     process: std::process::Child,
     are_warnings_muted: Arc<AtomicBool>,
+    is_paused: bool,
 }
 
 impl Child {
@@ -62,7 +65,7 @@ impl Child {
             events.send(Event::Exited { pid, had_output }).unwrap_or_default();
         };
         std::thread::Builder::new().name(name).spawn(copy).map_err(failed)?;
-        Ok(Self { process, are_warnings_muted })
+        Ok(Self { process, are_warnings_muted, is_paused: false })
     }
 
     pub(super) fn pid(&self) -> u32 {
@@ -78,11 +81,25 @@ impl Child {
         self.are_warnings_muted.store(true, Relaxed);
     }
 
-    /// Sends SIGTERM, unless the process has exited: its id may belong to another one by then.
+    /// Sends SIGTERM, and resumes the process so that it can handle the signal.
     pub(super) fn terminate(&mut self) {
-        if self.is_running() {
-            kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap_or_default();
-        }
+        self.signal(Signal::TERM);
+        self.resume();
+    }
+
+    pub(super) fn pause(&mut self) {
+        self.signal(Signal::STOP);
+        self.is_paused = true;
+    }
+
+    /// Ends a pause, and returns whether there was one.
+    pub(super) fn resume(&mut self) -> bool {
+        self.signal(Signal::CONT);
+        std::mem::take(&mut self.is_paused)
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_paused
     }
 
     /// Sends SIGKILL, unless the process has exited.
@@ -96,6 +113,13 @@ impl Child {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => Err(status.to_string()),
             Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Sends the signal, unless the process has exited: its id may belong to another one by then.
+    fn signal(&mut self, signal: Signal) {
+        if self.is_running() {
+            kill_process(Pid::from_child(&self.process), signal).unwrap_or_default();
         }
     }
 }

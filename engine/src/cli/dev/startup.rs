@@ -122,8 +122,7 @@ impl Startup<'_> {
         let first = all[0];
         for (index, &ports) in all.iter().enumerate() {
             let seeds = if index == 0 { &[][..] } else { &[first.peer()] };
-            let child =
-                self.cluster.spawn(self.cluster.planner.node_process_plan(index, ports, seeds))?;
+            let child = self.cluster.spawn_node(index, ports, seeds)?;
             self.cluster.nodes.push(Node { index, ports, state: State::Child(child) });
         }
         let page = self.cluster.planner.transport.url(first.admin());

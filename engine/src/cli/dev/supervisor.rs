@@ -2,25 +2,34 @@
 //!
 //! Nothing is restarted automatically: the user is meant to see the cluster without the node.
 
+mod experiments;
+mod reports;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use piccolo_admin_api::status::{MemberState, MemberStatus};
+use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::status::{MemberState, MemberStatus, SlotRangeStatus};
 use piccolo_cli::CliError;
 use piccolo_cli::deadline::Deadline;
 use piccolo_schema::ids::Slot;
 use piccolo_text::plural::join_names;
 
+use self::reports::ClientReport;
 use super::events::Event;
 use super::input::{Command, TargetProcess};
+use super::load::Load;
+use super::narrator::Narrator;
 use super::node::{self, Node, State};
 use super::plan::REST_GATEWAY_PROGRAM;
 use super::ports::{Ports, check_free};
+use super::probe::are_all_slots_served;
 use super::process::Child;
+use super::stopwatch::Stopwatch;
 use super::{Cluster, NODES_MAX, text};
 
-/// How often the nodes are polled during a failover or a join.
+/// How often the nodes are polled until the cluster has settled.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often they are polled otherwise, to notice nodes that were started outside `dev`.
@@ -41,28 +50,38 @@ pub(super) struct Supervisor<'a> {
     restarting: BTreeSet<TargetProcess>,
     /// Processes that are not ready yet.
     starting: BTreeMap<TargetProcess, OverdueTimer>,
-    /// Set from the exit of a node until all slots are served again.
+    /// The nodes that were told to `leave` and have not exited yet, by index.
+    leaving: BTreeSet<usize>,
+    /// When each timed pause ends, by the node's index.
+    resume_at: BTreeMap<usize, Deadline>,
+    /// Set from the loss of a node until all slots are served again.
     outage: Option<Outage>,
+    clock: Stopwatch,
+    narrator: Narrator,
+    /// The slots' leaders when the cluster last settled.
+    leaders: Vec<SlotRangeStatus>,
+    /// Present from the first `load` on.
+    load: Option<Load>,
+    client_report: ClientReport,
 }
 
-/// The time from the exit of a node until all slots are served.
+/// The time from the exit, pause or isolation of a node until all slots are served.
 struct Outage {
-    /// The node that exited last, unless it handed its slots over.
+    /// The node that was lost last, unless it handed its slots over.
     crashed_node_index: Option<usize>,
-    /// Times the outage, from the node's exit.
+    /// Times the outage, from the node's loss.
     wait: OverdueTimer,
 }
 
 /// Measures how long a failover or a start takes, to tell the user once if it is slow.
 struct OverdueTimer {
-    since: Instant,
+    since: Stopwatch,
     was_reported_overdue: bool,
 }
 
 impl OverdueTimer {
-    #[expect(clippy::disallowed_methods, reason = "`dev` waits in real time; nodes never run this")]
     fn begin() -> Self {
-        Self { since: Instant::now(), was_reported_overdue: false }
+        Self { since: Stopwatch::start(), was_reported_overdue: false }
     }
 
     /// True once, when the wait has become long.
@@ -85,13 +104,21 @@ impl<'a> Supervisor<'a> {
             stopping,
             restarting,
             starting,
+            leaving: BTreeSet::new(),
+            resume_at: BTreeMap::new(),
             outage: None,
+            clock: Stopwatch::start(),
+            narrator: Narrator::default(),
+            leaders: Vec::new(),
+            load: None,
+            client_report: ClientReport::default(),
         }
     }
 
     /// Handles exits and typed commands until a signal, `quit`, or the exit of the last node. The
     /// latter is an error unless all nodes exited cleanly.
     pub(super) fn run(mut self) -> Result<(), CliError> {
+        self.observe_first();
         let mut next_poll = Deadline::after(IDLE_POLL_INTERVAL);
         while self.cluster.nodes.iter().any(Node::is_up) {
             match next_poll.remaining().and_then(|left| self.cluster.events.next(left)) {
@@ -108,7 +135,11 @@ impl<'a> Supervisor<'a> {
                     next_poll = Deadline::after(IDLE_POLL_INTERVAL);
                 }
             }
-            let is_busy = self.outage.is_some() || !self.starting.is_empty();
+            let is_busy = self.outage.is_some()
+                || !self.starting.is_empty()
+                || !self.resume_at.is_empty()
+                || self.narrator.expects_news()
+                || self.client_report.is_pending();
             if is_busy && next_poll.remaining() > Some(BUSY_POLL_INTERVAL) {
                 next_poll = Deadline::after(BUSY_POLL_INTERVAL);
             }
@@ -126,9 +157,15 @@ impl<'a> Supervisor<'a> {
         self.detect_manually_run_nodes();
         let outcome = match command {
             Command::Kill(target) => self.signal(target, Child::kill),
-            Command::Stop(target) => self.signal(target, Child::terminate),
+            Command::Stop(target) => self.terminate(target),
             Command::Restart(target) => self.restart(target),
             Command::Add => self.start(TargetProcess::Node(self.cluster.nodes.len())),
+            Command::Leave(index) => self.leave(index),
+            Command::Remove(index) => self.remove(index),
+            Command::Pause(index, duration) => self.pause(index, duration),
+            Command::Cut(index, other) => self.cut(index, other),
+            Command::Heal(index) => self.heal(index),
+            Command::Load(rate) => self.set_load(rate),
             Command::Help => {
                 self.print(&text::help(self.cluster));
                 Ok(())
@@ -140,26 +177,31 @@ impl<'a> Supervisor<'a> {
         }
     }
 
+    fn node(&self, index: usize) -> Result<&Node, String> {
+        let missing = || format!("there is no {}: `help` lists the nodes", node::name(index));
+        self.cluster.nodes.get(index).ok_or_else(missing)
+    }
+
     /// The process of `target`, or `None` if it is down. Fails for a node that does not exist or
     /// was started outside `dev`.
     fn child(&mut self, target: TargetProcess) -> Result<Option<&mut Child>, String> {
         let TargetProcess::Node(index) = target else {
             return Ok(self.cluster.rest_gateway.as_mut());
         };
-        let name = node::name(index);
-        match self.cluster.nodes.get_mut(index) {
-            None => Err(format!("there is no {name}: `help` lists the nodes")),
-            Some(Node { state: State::External, .. }) => {
-                Err(format!("{name} was started outside dev: stop it in its own terminal"))
-            }
-            Some(node) => Ok(node.child_mut()),
+        if matches!(self.node(index)?.state, State::External) {
+            let name = node::name(index);
+            return Err(format!("{name} was started outside dev: stop it in its own terminal"));
         }
+        Ok(self.cluster.nodes[index].child_mut())
     }
 
     /// Signals the process of `target` with `send`, and marks it as stopping. Fails if it is down.
     fn signal(&mut self, target: TargetProcess, send: fn(&mut Child)) -> Result<(), String> {
         send(self.child(target)?.ok_or_else(|| format!("{} is already down", name(target)))?);
         self.stopping.insert(target);
+        if target != TargetProcess::Cerializer {
+            self.narrator.begin(self.clock.elapsed());
+        }
         Ok(())
     }
 
@@ -181,7 +223,12 @@ impl<'a> Supervisor<'a> {
         }
         self.restarting.insert(target);
         // A second SIGTERM would cut the leader transfer short.
-        if self.stopping.contains(&target) { Ok(()) } else { self.signal(target, Child::terminate) }
+        if self.stopping.contains(&target) { Ok(()) } else { self.terminate(target) }
+    }
+
+    /// Stops `target` gracefully, and moves the clients away from it.
+    fn terminate(&mut self, target: TargetProcess) -> Result<(), String> {
+        self.signal(target, Child::terminate).map(|()| self.spread_load())
     }
 
     /// Spawns `target` without waiting for it: `poll` reports when it is ready.
@@ -192,7 +239,14 @@ impl<'a> Supervisor<'a> {
         };
         let pid = started.map_err(|why| format!("cannot start {}: {why}", name(target)))?;
         self.starting.insert(target, OverdueTimer::begin());
-        self.print(&format!("{} is starting (pid {pid})", name(target)));
+        let line = format!("{} is starting (pid {pid})", name(target));
+        match target {
+            TargetProcess::Node(index) if self.cluster.cuts.isolates(index) => {
+                self.announce(&format!("{line}, but it is cut off until `heal`"));
+            }
+            TargetProcess::Node(_) => self.announce(&line),
+            TargetProcess::Cerializer => self.print(&line),
+        }
         Ok(())
     }
 
@@ -206,8 +260,8 @@ impl<'a> Supervisor<'a> {
         let ports = Ports::of_node(cluster.planner.flags.base_port, index)
             .and_then(|ports| ports.check_free().map(|()| ports))
             .map_err(|error| error.to_string())?;
-        let plan = cluster.planner.node_process_plan(index, ports, &cluster.seeds(index));
-        let child = cluster.spawn(plan).map_err(|error| error.to_string())?;
+        let seeds = cluster.seeds(index);
+        let child = cluster.spawn_node(index, ports, &seeds).map_err(|error| error.to_string())?;
         let pid = child.pid();
         self.set_node(Node { index, ports, state: State::Child(child) });
         Ok(pid)
@@ -240,9 +294,13 @@ impl<'a> Supervisor<'a> {
             .map_or(TargetProcess::Cerializer, TargetProcess::Node);
         let Ok(Some(child)) = self.child(target) else { return };
         let exit = child.wait();
-        self.stopping.remove(&target);
+        let was_signaled = self.stopping.remove(&target);
         self.starting.remove(&target);
+        let was_leaving = matches!(target, TargetProcess::Node(it) if self.leaving.contains(&it));
         match &exit {
+            Ok(()) if was_leaving && !was_signaled => {
+                self.print(&format!("{} has left, and has exited.", name(target)));
+            }
             Ok(()) => self.print(&format!("\n{} has stopped.", name(target))),
             Err(status) => self.print(&format!("\n{} has exited ({status}).", name(target))),
         }
@@ -262,9 +320,12 @@ impl<'a> Supervisor<'a> {
     /// Marks the node as down. If another is up, starts timing the outage, and prints what the exit
     /// means and how to restart. `is_clean` is unknown for a node that was started outside `dev`.
     fn on_node_exited(&mut self, index: usize, is_clean: Option<bool>) {
-        self.cluster.nodes[index].state = State::Down { is_clean: is_clean == Some(true) };
+        let was_reachable = self.cluster.is_reachable(&self.cluster.nodes[index]);
+        self.cluster.set_down(index, is_clean == Some(true));
+        let was_leaving = self.leaving.remove(&index);
+        self.spread_load();
         let Some(survivor) = self.cluster.nodes.iter().position(Node::is_up) else { return };
-        let members = self.cluster.probe().fetch_members(&self.cluster.admin_addresses());
+        let members = self.cluster.fetch_members();
         let is_crash = !is_clean.unwrap_or_else(|| {
             member_state_of_node(members.as_deref(), index).is_some_and(MemberState::has_gone)
         });
@@ -273,37 +334,51 @@ impl<'a> Supervisor<'a> {
             let state = member_state_of_node(members.as_deref(), node.index);
             members.is_none() || state.is_some_and(|state| state != MemberState::Left)
         };
-        if is_member(&self.cluster.nodes[index]) || !is_crash {
-            self.outage = Some(Outage {
-                crashed_node_index: is_crash.then_some(index),
-                wait: OverdueTimer::begin(),
-            });
-            if is_crash {
-                let down = self.cluster.node_names_where(|node| !node.is_up() && is_member(node));
-                self.print(&text::describe_crash_effect(
-                    &self.cluster.node_names_where(Node::is_up),
-                    &down,
-                    self.cluster.planner.is_cache,
-                ));
+        let has_left = was_leaving && !is_crash && !is_member(&self.cluster.nodes[index]);
+        // The slots of a node that was paused or cut off have failed over already.
+        if was_reachable && !has_left && (is_member(&self.cluster.nodes[index]) || !is_crash) {
+            let cluster = &*self.cluster;
+            let up = cluster.node_names_where(|node| cluster.is_reachable(node));
+            let down = cluster.node_names_where(|it| !cluster.is_reachable(it) && is_member(it));
+            if is_crash && !up.is_empty() {
+                self.print(&text::describe_crash_effect(&up, &down, cluster.planner.mode.cache));
             }
+            self.begin_outage(is_crash.then_some(index));
         }
         if self.printed_web_url_node_index == index {
             self.printed_web_url_node_index = survivor;
             let admin = self.cluster.nodes[survivor].ports.admin();
             self.print(&format!("Its web page is gone. Watch the cluster at http://{admin}/"));
         }
-        if !self.restarting.contains(&TargetProcess::Node(index)) {
+        if !has_left && !self.restarting.contains(&TargetProcess::Node(index)) {
             self.print(&text::how_to_restart(self.cluster, &self.cluster.nodes[index]));
         }
     }
 
-    /// Detects nodes started outside `dev`, checks the outage, and reports which starting processes
-    /// have become ready or are overdue.
+    fn begin_outage(&mut self, crashed_node_index: Option<usize>) {
+        self.outage = Some(Outage { crashed_node_index, wait: OverdueTimer::begin() });
+    }
+
+    /// Queries the nodes, and prints what has changed.
     fn poll(&mut self) {
-        self.detect_manually_run_nodes();
-        self.poll_outage();
+        self.end_due_pauses();
+        let members = self.detect_manually_run_nodes().unwrap_or_default();
+        let views = self.cluster.probe().fetch_views(&self.cluster.admin_addresses());
+        self.poll_outage(views.as_deref());
+        self.narrate(&members, views.as_deref());
+        self.poll_starting();
+        self.poll_client_report();
+    }
+
+    /// Reports which starting processes have become ready or are overdue.
+    fn poll_starting(&mut self) {
+        let starting = self.starting.len();
         for (target, mut wait) in std::mem::take(&mut self.starting) {
             let (health, addresses) = match (target, self.cluster.planner.rest_address()) {
+                (TargetProcess::Node(index), _) if self.cluster.nodes[index].is_paused() => {
+                    self.starting.insert(target, wait);
+                    continue;
+                }
                 (TargetProcess::Node(index), _) => {
                     let ports = self.cluster.nodes[index].ports;
                     (ports.admin(), text::format_node_addresses(ports))
@@ -322,17 +397,22 @@ impl<'a> Supervisor<'a> {
             }
             self.starting.insert(target, wait);
         }
+        if self.starting.len() < starting {
+            self.spread_load();
+        }
     }
 
     /// Ends the outage, with a message, once all slots are served; says once if that takes long.
-    fn poll_outage(&mut self) {
+    fn poll_outage(&mut self, views: Option<&[ClusterReply]>) {
         let Some(mut outage) = self.outage.take() else { return };
         let admins = self.cluster.admin_addresses();
-        if self.cluster.probe().are_all_slots_served(&admins) {
-            let up = join_names(&self.cluster.node_names_where(Node::is_up));
+        if views.is_some_and(are_all_slots_served) {
+            let cluster = &*self.cluster;
+            let up = join_names(&cluster.node_names_where(|node| cluster.is_reachable(node)));
             let served = format!("{} slots are served by {up}.", Slot::COUNT);
             let seconds = outage.wait.since.elapsed().as_secs_f64();
-            if outage.crashed_node_index.is_some_and(|index| !self.cluster.nodes[index].is_up()) {
+            let is_absent = |index: usize| !cluster.is_reachable(&cluster.nodes[index]);
+            if outage.crashed_node_index.is_some_and(is_absent) {
                 self.print(&format!("Failover complete after {seconds:.1} s: all {served}"));
             } else {
                 self.print(&format!("All {served}"));
@@ -349,7 +429,8 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Notices nodes that the user starts by the printed `piccolo serve` commands, and their exits.
-    fn detect_manually_run_nodes(&mut self) {
+    /// Returns the members.
+    fn detect_manually_run_nodes(&mut self) -> Option<Vec<MemberStatus>> {
         for index in 0..self.cluster.nodes.len() {
             let node = &self.cluster.nodes[index];
             if matches!(node.state, State::External)
@@ -360,7 +441,7 @@ impl<'a> Supervisor<'a> {
                 self.on_node_exited(index, None);
             }
         }
-        let members = self.cluster.probe().fetch_members(&self.cluster.admin_addresses());
+        let members = self.cluster.fetch_members();
         for index in 0..NODES_MAX as usize {
             let nodes = &self.cluster.nodes;
             let is_vacant = nodes.get(index).map_or(index == nodes.len(), |node| !node.is_up());
@@ -380,6 +461,7 @@ impl<'a> Supervisor<'a> {
                 ));
             }
         }
+        members
     }
 
     /// Prints a line and ignores errors: a closed output, as in `piccolo dev | head -50`, is no

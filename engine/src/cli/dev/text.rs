@@ -42,7 +42,7 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
     }
     let admin_line = |command| cluster.planner.admin_command_line(command, first.admin());
     put!(text, "  {}", admin_line("status"));
-    if cluster.planner.is_cache {
+    if cluster.planner.mode.cache {
         put!(
             text,
             "This is a cache, and each node evicts at {CACHE_MEMORY}. To change that limit:"
@@ -60,7 +60,7 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
     text + &failover_demo_instructions(cluster) + "Ctrl-C ends it."
 }
 
-/// The part of the greeting that says how to crash, restart and add a node.
+/// The part of the greeting that says which commands to type.
 fn failover_demo_instructions(cluster: &Cluster) -> String {
     let mut text = String::new();
     // Not the first node, whose web page the user is watching.
@@ -69,18 +69,21 @@ fn failover_demo_instructions(cluster: &Cluster) -> String {
     let heading = match cluster.nodes.len() {
         1 => "A failover needs three nodes, and dev exits with its last node. Type here:",
         2 => "A failover needs three nodes; with two, a crash makes keys unavailable. Type here:",
-        _ => "To see a failover, type here:",
+        _ => "To experiment, type here:",
     };
     put!(text, "\n{heading}");
+    put!(text, "  load        start clients, which report errors and lost writes");
     if victim.is_some() {
         put!(text, "  kill 2      crash node-2; `restart 2` starts it again");
+    }
+    if victim.is_some() && cluster.planner.has_proxy() {
+        put!(text, "  cut 2       cut node-2 off from the other nodes; `heal` ends that");
     }
     if let Some((index, _)) = next {
         put!(text, "  add         add {}; `help` lists all commands", node::name(index));
     }
     let mut shell_lines = Vec::from_iter(victim.map(|(_, pid)| format!("kill -9 {pid}")));
-    // These lines are long, and at a terminal `help` prints them.
-    if !stdin().is_terminal() || !stdout().is_terminal() {
+    if prints_serve_commands() {
         let nodes = victim.map(|(node, _)| (node.index, node.ports)).into_iter().chain(next);
         shell_lines.extend(nodes.map(|(index, ports)| serve_command_line(cluster, index, ports)));
     }
@@ -93,20 +96,31 @@ fn failover_demo_instructions(cluster: &Cluster) -> String {
 /// The typed commands, and the same for a shell as the cluster is now.
 pub(super) fn help(cluster: &Cluster) -> String {
     let mut text = String::new();
-    put!(text, "\nCommands; N is a node's number, or `rest` for cerializer:\n");
-    put!(text, "  kill N      crash it (SIGKILL)");
-    put!(text, "  stop N      stop it (SIGTERM): a node transfers its leadership first");
-    put!(text, "  restart N   start it again, after stopping it if it runs");
-    put!(text, "  add         add a node");
-    put!(text, "  quit        stop everything, as Ctrl-C does");
+    put!(text, "\nCommands; N is a node's number or name:\n");
+    put!(text, "  load [RATE]        start or stop clients, or set their requests per second");
+    put!(text, "  kill N             crash a node (SIGKILL), or cerializer with `kill rest`");
+    put!(text, "  stop N             stop it (SIGTERM): a node transfers its leadership first");
+    put!(text, "  restart N          start it again, after stopping it if it runs");
+    put!(text, "  pause N [SECONDS]  suspend a node (SIGSTOP)");
+    put!(text, "  cut N [M]          cut a node off from all other nodes, or from node M");
+    put!(text, "  heal [N]           end all cuts and pauses, or those of one node");
+    put!(text, "  add                add a node");
+    put!(text, "  leave N            decommission a node: it hands its slots over, and exits");
+    put!(text, "  remove N           remove a dead node permanently");
+    put!(text, "  quit               stop everything, as Ctrl-C does");
     put!(text, "\nNodes:\n");
     for node in &cluster.nodes {
         let state = match &node.state {
+            State::Child(child) if child.is_paused() => format!("pid {}, paused", child.pid()),
             State::Child(child) => format!("pid {}", child.pid()),
             State::External => "started outside dev".to_owned(),
             State::Down { .. } => "down".to_owned(),
         };
-        put!(text, "  {}  {}  {state}", node.name(), format_node_addresses(node.ports));
+        let cut = if cluster.cuts.isolates(node.index) { ", cut off" } else { "" };
+        put!(text, "  {}  {}  {state}{cut}", node.name(), format_node_addresses(node.ports));
+    }
+    for (one, other) in cluster.cuts.links() {
+        put!(text, "  The link between {} and {} is cut.", node::name(one), node::name(other));
     }
     if let (Some(listen), Some(child)) = (cluster.planner.rest_address(), &cluster.rest_gateway) {
         put!(text, "  cerializer  {}  pid {}", cluster.planner.transport.url(listen), child.pid());
@@ -131,12 +145,12 @@ pub(super) fn help(cluster: &Cluster) -> String {
 
 /// How to start a node that is down.
 pub(super) fn how_to_restart(cluster: &Cluster, node: &Node) -> String {
-    format!(
-        "To start {} again, type `restart {}`, or run in another terminal:\n\n  {}\n",
-        node.name(),
-        node.index + 1,
-        serve_command_line(cluster, node.index, node.ports)
-    )
+    let advice = format!("To start {} again, type `restart {}`", node.name(), node.index + 1);
+    if !prints_serve_commands() {
+        return advice + ".";
+    }
+    let command = serve_command_line(cluster, node.index, node.ports);
+    format!("{advice}, or run in another terminal:\n\n  {command}\n")
 }
 
 /// What a crash means for the keys. `down` are the members that are expected back, the crashed
@@ -154,12 +168,12 @@ pub(super) fn describe_crash_effect(up: &[String], down: &[String], is_cache: bo
         ),
         (1, _) => format!(
             "Quorum is lost: only {survivors} is up. Slots without a quorum answer CLUSTERDOWN \
-             until {absent} restarted."
+             until {absent} back."
         ),
         (_, 0..=1) => format!("{survivors} take over its slots."),
         _ => format!(
             "{survivors} take over its slots, except those that have lost their quorum: these are \
-             unavailable until {absent} restarted."
+             unavailable until {absent} back."
         ),
     }
 }
@@ -167,6 +181,11 @@ pub(super) fn describe_crash_effect(up: &[String], down: &[String], is_cache: bo
 pub(super) fn format_node_addresses(ports: Ports) -> String {
     let (client, cluster_client) = (ports.client(), ports.cluster_client().port());
     format!("clients {client}  cluster port {cluster_client}  admin {}", ports.admin())
+}
+
+/// Whether `piccolo serve` lines are printed unasked. They are long, and a terminal has `help`.
+fn prints_serve_commands() -> bool {
+    !stdin().is_terminal() || !stdout().is_terminal()
 }
 
 fn serve_command_line(cluster: &Cluster, index: usize, ports: Ports) -> String {
@@ -191,6 +210,6 @@ mod tests {
         assert_eq!(message(2, 3), "node-1 and node-2 take over its slots.");
         assert!(message(1, 2).starts_with("Two nodes have no failover"));
         assert!(message(1, 3).starts_with("Quorum is lost: only node-1 is up."));
-        assert!(message(3, 5).ends_with("unavailable until node-4 and node-5 are restarted."));
+        assert!(message(3, 5).ends_with("unavailable until node-4 and node-5 are back."));
     }
 }

@@ -7,10 +7,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use piccolo_cli::nodes::Nodes;
 use piccolo_text::shell::quoted;
 use piccolo_tls::authority::{Authority, LOOPBACK_NAMES};
+use piccolo_tls::rustls::ClientConfig;
+use piccolo_tls::{Credentials, Files};
 
 const CA_FILE: &str = "ca.crt";
 
@@ -62,6 +65,13 @@ impl Transport {
             Some(ca) => server.trusting(ca),
             None => server,
         }
+    }
+
+    /// The settings of a RESP client; `None` for clear text.
+    pub(super) fn client_config(&self) -> io::Result<Option<Arc<ClientConfig>>> {
+        let Some(ca) = self.ca() else { return Ok(None) };
+        let credentials = Credentials::load(&Files { cert: None, key: None, ca: Some(ca) });
+        Ok(Some(credentials.map_err(io::Error::other)?.client_config().into()))
     }
 
     fn ca(&self) -> Option<PathBuf> {

@@ -1,0 +1,300 @@
+//! The proxy between the nodes of `piccolo dev`, which implements `cut`.
+//!
+//! Each node advertises a peer address at which the proxy listens, and itself listens on another
+//! port. So a cut needs neither root nor any code in a node. The proxy knows the sender of a
+//! datagram by its address, and the sender of a link by the node id in the link's hello.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{self, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use piccolo_schema::arena::Arena;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::limits::DATAGRAM_BYTES_MAX;
+use piccolo_schema::link::Item;
+use piccolo_schema::{framing, link};
+use rustix::net::{Shutdown, shutdown};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::runtime::{Builder, Handle};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::cuts::Cuts;
+use super::ports::{Ports, loopback_address};
+
+/// How much is read from a link at once, and how much may precede the end of its hello.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// How often a link that is cut checks whether the cut has ended.
+const HEAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Maximum number of gossip addresses. Datagrams from further addresses are dropped.
+const ADDRESSES_MAX: usize = 256;
+
+/// Each link takes two files, and 32 nodes have thousands of links.
+const OPEN_FILES_WANTED: u64 = 1 << 16;
+
+/// The handle of the proxy's thread.
+#[derive(Debug)]
+pub(super) struct Proxy {
+    runtime: Handle,
+    shared: Shared,
+    /// The tasks that own the advertised address of each running node, by its index.
+    listeners: BTreeMap<usize, [JoinHandle<()>; 2]>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Shared(Arc<Mutex<Routes>>);
+
+#[derive(Debug, Default)]
+struct Routes {
+    cuts: Cuts,
+    /// The index of the node that sends gossip from each address.
+    index_by_address: BTreeMap<SocketAddr, usize>,
+    /// The index of the node that has each id.
+    index_by_id: BTreeMap<NodeId, usize>,
+    /// The socket that forwards the datagrams from each address, and so receives their replies.
+    sockets: BTreeMap<SocketAddr, net::UdpSocket>,
+}
+
+/// The two ends of a link.
+#[derive(Clone)]
+struct Ends {
+    shared: Shared,
+    from: NodeId,
+    to_index: usize,
+}
+
+impl Proxy {
+    /// Starts the thread, which runs until `dev` exits.
+    pub(super) fn start() -> io::Result<Self> {
+        drop(piccolo_program::open_files::raise(OPEN_FILES_WANTED));
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let handle = runtime.handle().clone();
+        let run = move || runtime.block_on(std::future::pending::<()>());
+        std::thread::Builder::new().name("proxy".into()).spawn(run)?;
+        Ok(Self { runtime: handle, shared: Shared::default(), listeners: BTreeMap::new() })
+    }
+
+    /// Listens at the peer address of a node, and forwards to the node.
+    pub(super) fn open(&mut self, index: usize, ports: Ports) -> io::Result<()> {
+        let _context = self.runtime.enter();
+        let (listener, node) = (net::TcpListener::bind(ports.peer())?, ports.behind_proxy());
+        listener.set_nonblocking(true)?;
+        let listener = TcpListener::from_std(listener)?;
+        let mut routes = self.shared.lock();
+        routes.index_by_address.insert(node, index);
+        let datagrams = routes.listen_for_datagrams(&self.shared, ports.peer(), node)?;
+        let links = tokio::spawn(accept_links(self.shared.clone(), listener, index, node));
+        self.listeners.insert(index, [datagrams, links]);
+        Ok(())
+    }
+
+    /// Frees the peer address of a node that has exited, so that connections to it are refused.
+    pub(super) fn close(&mut self, index: usize, ports: Ports) {
+        for task in self.listeners.remove(&index).into_iter().flatten() {
+            task.abort();
+            drop(self.runtime.block_on(task));
+        }
+        self.shared.lock().sockets.remove(&ports.behind_proxy());
+    }
+
+    pub(super) fn set_cuts(&self, cuts: &Cuts) {
+        self.shared.lock().cuts.clone_from(cuts);
+    }
+
+    /// Records an id of a node. The links of an unidentified node wait during any cut.
+    pub(super) fn identify(&self, id: NodeId, index: usize) {
+        self.shared.lock().index_by_id.insert(id, index);
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, Routes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Routes {
+    /// Binds `address`, and starts the task that forwards its datagrams to `node`.
+    fn listen_for_datagrams(
+        &mut self,
+        shared: &Shared,
+        address: SocketAddr,
+        node: SocketAddr,
+    ) -> io::Result<JoinHandle<()>> {
+        let socket = net::UdpSocket::bind(address)?;
+        socket.set_nonblocking(true)?;
+        let (receiver, shared) = (UdpSocket::from_std(socket.try_clone()?)?, shared.clone());
+        self.sockets.insert(node, socket);
+        Ok(tokio::spawn(async move {
+            let mut buffer = [0; DATAGRAM_BYTES_MAX + 1];
+            loop {
+                if let Ok((bytes, from)) = receiver.recv_from(&mut buffer).await {
+                    shared.lock().forward(&shared, &buffer[..bytes], from, node);
+                }
+            }
+        }))
+    }
+
+    /// Sends the datagram from the sender's advertised address, unless a cut drops it.
+    fn forward(&mut self, shared: &Shared, datagram: &[u8], from: SocketAddr, to: SocketAddr) {
+        let index = |address| self.index_by_address.get(&address).copied();
+        if self.cuts.separates(index(from), index(to)) {
+            return;
+        }
+        // A node that was started outside `dev` gets an address for its replies, as from a NAT.
+        if !self.sockets.contains_key(&from) && self.sockets.len() < ADDRESSES_MAX {
+            drop(self.listen_for_datagrams(shared, loopback_address(0), from));
+        }
+        if let Some(socket) = self.sockets.get(&from) {
+            drop(socket.send_to(datagram, to));
+        }
+    }
+}
+
+impl Ends {
+    fn is_cut(&self) -> bool {
+        let routes = self.shared.lock();
+        routes.cuts.separates(routes.index_by_id.get(&self.from).copied(), Some(self.to_index))
+    }
+}
+
+async fn accept_links(shared: Shared, listener: TcpListener, index: usize, node: SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => drop(tokio::spawn(connect(shared.clone(), stream, index, node))),
+            // Without a free file, the next attempt would fail at once too.
+            Err(_) => sleep(HEAL_POLL_INTERVAL).await,
+        }
+    }
+}
+
+/// Reads the hello of a link, waits while the link is cut, and then connects it to `node`.
+async fn connect(
+    shared: Shared,
+    caller: TcpStream,
+    to_index: usize,
+    node: SocketAddr,
+) -> io::Result<()> {
+    let mut received = Vec::new();
+    let from = loop {
+        read_more(&caller, &mut received).await?;
+        if let Some(id) = sender_of(&received) {
+            break id;
+        }
+    };
+    let ends = Ends { shared, from, to_index };
+    while ends.is_cut() {
+        // The read fails when the caller gives up.
+        timeout(HEAL_POLL_INTERVAL, read_more(&caller, &mut received)).await.unwrap_or(Ok(()))?;
+    }
+    let (caller, callee) = (Arc::new(caller), Arc::new(TcpStream::connect(node).await?));
+    caller.set_nodelay(true)?;
+    callee.set_nodelay(true)?;
+    write_all(&callee, &received).await?;
+    tokio::spawn(copy(ends.clone(), Arc::clone(&callee), Arc::clone(&caller)));
+    tokio::spawn(copy(ends, caller, callee));
+    Ok(())
+}
+
+/// Copies one direction of a link. A link that has lost bytes stays silent until the cut ends, and
+/// is closed only then: across a partition, not even a reset arrives.
+async fn copy(ends: Ends, from: Arc<TcpStream>, to: Arc<TcpStream>) {
+    let mut buffer = Vec::new();
+    let closed = loop {
+        buffer.clear();
+        match read_more(&from, &mut buffer).await {
+            _ if ends.is_cut() => break Shutdown::Both,
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => break Shutdown::Write,
+            Ok(()) if write_all(&to, &buffer).await.is_ok() => {}
+            _ => break Shutdown::Both,
+        }
+    };
+    while ends.is_cut() {
+        sleep(HEAL_POLL_INTERVAL).await;
+    }
+    shutdown(&*to, closed).unwrap_or_default();
+}
+
+/// Appends at least one byte to `received`. The end of the stream is an error.
+async fn read_more(stream: &TcpStream, received: &mut Vec<u8>) -> io::Result<()> {
+    loop {
+        stream.readable().await?;
+        match try_read(stream, received) {
+            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            outcome => return outcome.map(drop),
+        }
+    }
+}
+
+/// Reads without waiting, up to a length of `BUFFER_BYTES`. The links share one buffer, since
+/// most of them are idle.
+fn try_read(stream: &TcpStream, received: &mut Vec<u8>) -> io::Result<usize> {
+    thread_local!(static BUFFER: RefCell<Vec<u8>> = vec![0; BUFFER_BYTES].into());
+    BUFFER.with_borrow_mut(|buffer| {
+        let bytes = stream.try_read(&mut buffer[..BUFFER_BYTES - received.len()])?;
+        received.extend_from_slice(&buffer[..bytes]);
+        Ok(bytes)
+    })
+}
+
+async fn write_all(stream: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
+    while !bytes.is_empty() {
+        stream.writable().await?;
+        match stream.try_write(bytes) {
+            Ok(written) => bytes = &bytes[written..],
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// The node that has opened a link; `None` until its hello, which follows some padding. Bytes that
+/// are no frames are from no node, and are forwarded so that the receiver can refuse them.
+fn sender_of(mut received: &[u8]) -> Option<NodeId> {
+    let mut sender = None;
+    while sender.is_none() {
+        let Ok(bytes) = framing::frame_bytes(received) else { return Some(NodeId::NONE) };
+        let (frame, rest) = received.split_at_checked(bytes?)?;
+        received = rest;
+        drop(link::read(frame, &mut Arena::default(), |item| {
+            if let Item::Hello(hello) = item {
+                sender = Some(hello.from);
+            }
+        }));
+    }
+    sender
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn the_sender_is_known_once_the_hello_is_complete() {
+        let hello = link::Hello {
+            cluster: ClusterId(1),
+            from: NodeId(2),
+            to: NodeId(3),
+            shard: 0,
+            bulk: false,
+            protocol: (1, 1),
+            features: 0,
+            nonce: 0,
+        };
+        let mut bytes = Vec::new();
+        link::write_padding(64, &mut bytes);
+        link::write_hello(&hello, &mut bytes);
+        assert_eq!((0..bytes.len()).find_map(|end| sender_of(&bytes[..end])), None);
+        assert_eq!(sender_of(&bytes), Some(NodeId(2)));
+        assert_eq!(sender_of(b"GET / HTTP/1.1"), Some(NodeId::NONE));
+    }
+}

@@ -1,0 +1,156 @@
+//! Observes the cluster, and prints what it has done and what the clients have seen.
+
+use std::collections::BTreeMap;
+
+use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::status::{MemberState, MemberStatus};
+
+use super::Supervisor;
+use crate::cli::dev::input::TargetProcess;
+use crate::cli::dev::load::Load;
+use crate::cli::dev::narrator::{Narrator, News, Observation, describe_leaders};
+use crate::cli::dev::node::{self, Node};
+use crate::cli::dev::probe::{are_all_slots_served, own_health};
+
+/// How far the next report about the clients has come.
+#[derive(Debug, Default)]
+pub(super) struct ClientReport {
+    is_requested: bool,
+    is_reading_back: bool,
+    /// Whether the user was told about `load`.
+    was_load_suggested: bool,
+}
+
+impl ClientReport {
+    pub(super) fn is_pending(&self) -> bool {
+        self.is_requested || self.is_reading_back
+    }
+}
+
+impl Supervisor<'_> {
+    /// Records the state from which the first change starts.
+    pub(super) fn observe_first(&mut self) {
+        let members = self.cluster.fetch_members().unwrap_or_default();
+        self.narrator = Narrator::new(self.observation(&members, None));
+        self.leaders = self.cluster.probe().fetch_slots(&self.cluster.admin_addresses());
+    }
+
+    /// Prints what a command has done, and times the following steps from now.
+    pub(super) fn announce(&mut self, line: &str) {
+        self.print(line);
+        self.narrator.begin(self.clock.elapsed());
+    }
+
+    /// Prints the news. `views` are the replies of the reachable nodes, if all of them answer.
+    pub(super) fn narrate(&mut self, members: &[MemberStatus], views: Option<&[ClusterReply]>) {
+        let seen = self.observation(members, views);
+        for news in self.narrator.observe(self.clock.elapsed(), seen) {
+            match news {
+                News::Step(line) => {
+                    self.print(&line);
+                    continue;
+                }
+                News::Settled(after) => {
+                    let leaders = self.cluster.probe().fetch_slots(&self.cluster.admin_addresses());
+                    let text = describe_leaders(&self.leaders, &leaders);
+                    self.print(&format!("Settled after {:.1} s: {text}", after.as_secs_f64()));
+                    self.leaders = leaders;
+                }
+                News::Overdue(reason) => self.print(&format!("Not settled yet: {reason}.")),
+            }
+            if self.load.as_ref().map_or(0, Load::rate) > 0 {
+                self.request_client_report();
+            } else if self.load.is_none() && !self.client_report.was_load_suggested {
+                self.client_report.was_load_suggested = true;
+                self.print("To see what clients notice, type `load` before a command.");
+            }
+        }
+    }
+
+    pub(super) fn request_client_report(&mut self) {
+        self.client_report.is_requested = true;
+    }
+
+    /// Starts a requested read-back, or prints the report once the read-back has ended.
+    pub(super) fn poll_client_report(&mut self) {
+        let Some(load) = self.load.clone() else { return };
+        if self.client_report.is_reading_back {
+            let Some(report) = load.take_report() else { return };
+            self.client_report.is_reading_back = false;
+            self.print(&report);
+        }
+        if std::mem::take(&mut self.client_report.is_requested) {
+            let up = self.cluster.nodes.iter().filter(|node| node.is_up());
+            let reader =
+                up.min_by_key(|node| (!self.cluster.is_reachable(node), self.is_busy(node)));
+            if let Some(node) = reader {
+                load.start_read_back(node.ports.client());
+                self.client_report.is_reading_back = true;
+            }
+        }
+    }
+
+    fn observation(&self, members: &[MemberStatus], views: Option<&[ClusterReply]>) -> Observation {
+        let members = members.iter().map(|member| (member.name.clone(), member.state)).collect();
+        let nodes = || views.into_iter().flatten().filter_map(own_health);
+        let slots_left = nodes().map(|node| node.moves.slots_left).sum();
+        let unsettled_because = match views {
+            None => Some("a node does not answer".to_owned()),
+            Some([]) => Some("every node is paused or cut off, until `heal`".to_owned()),
+            Some(views) => self.unsettled_because(&members, views, slots_left),
+        };
+        let slots_led = nodes().map(|node| (node.name.clone(), node.slots_led)).collect();
+        Observation { members, slots_left, slots_led, unsettled_because }
+    }
+
+    /// The cluster has settled when it has noticed all that `dev` did, and has no work left.
+    fn unsettled_because(
+        &self,
+        members: &BTreeMap<String, MemberState>,
+        views: &[ClusterReply],
+        slots_left: u32,
+    ) -> Option<String> {
+        let (cluster, nodes) = (&*self.cluster, &self.cluster.nodes);
+        if slots_left > 0 {
+            return Some(format!("{slots_left} slots are still to migrate"));
+        }
+        if !are_all_slots_served(views) {
+            return Some("some slots have no leader with a quorum".into());
+        }
+        for node in nodes {
+            let state = members.get(&node.name()).copied().unwrap_or(MemberState::Left);
+            if !cluster.is_reachable(node) {
+                if !state.is_dead_or_gone() {
+                    return Some(format!("{} is not declared dead yet", node.name()));
+                }
+            } else if state != MemberState::Alive || self.is_busy(node) {
+                return Some(format!("{} is starting, stopping or suspected", node.name()));
+            }
+        }
+        let links_down = || views.iter().flat_map(|view| &view.links_down);
+        let is_in_use = |index: usize| cluster.is_reachable(&nodes[index]);
+        let mut cut_links = cluster.cuts.links().filter(|&(a, b)| is_in_use(a) && is_in_use(b));
+        if cut_links.any(|(one, other)| {
+            let ends = [node::name(one), node::name(other)];
+            !links_down().any(|link| ends.contains(&link.from) && ends.contains(&link.to))
+        }) {
+            return Some("the nodes have not noticed the cut yet".into());
+        }
+        // An absent member keeps its replicas during its grace period.
+        let alive = members.values().filter(|state| **state == MemberState::Alive).count();
+        let is_complete = cluster.cuts.links().next().is_none()
+            && members.values().all(|it| matches!(it, MemberState::Alive | MemberState::Left));
+        let is_short = |view: &ClusterReply| {
+            !view.ready || alive >= view.copies as usize && view.slots_short_of_copies > 0
+        };
+        (is_complete && views.iter().any(is_short)).then(|| "replicas are being copied".into())
+    }
+
+    /// Whether the node is starting, stopping or leaving.
+    fn is_busy(&self, node: &Node) -> bool {
+        let target = TargetProcess::Node(node.index);
+        self.starting.contains_key(&target)
+            || self.stopping.contains(&target)
+            || self.leaving.contains(&node.index)
+    }
+}
