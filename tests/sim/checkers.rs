@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_core::shard::{Gauge, SlotProbe};
+use piccolo_core::shard::{Gauge, Probe, SlotProbe};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
@@ -88,19 +88,22 @@ impl Checkers {
 impl Instance {
     /// The replica of a slot in this process.
     pub fn probe(&self, slot: Slot) -> Option<SlotProbe<'_>> {
-        let shard = slot.index() % self.shards.len();
-        self.shards[shard].shard.probe().slot(slot)
+        self.shard_probe(slot).slot(slot)
+    }
+
+    /// A view of the shard that is responsible for a slot.
+    pub(crate) fn shard_probe(&self, slot: Slot) -> Probe<'_> {
+        self.shards[slot.index() % self.shards.len()].shard.probe()
     }
 
     /// Whether the slot's entries in this process do not match its position yet.
     pub fn is_applying_diff(&self, slot: Slot) -> bool {
-        self.shards[slot.index() % self.shards.len()].shard.probe().is_applying_diff(slot)
+        self.shard_probe(slot).is_applying_diff(slot)
     }
 
     /// Whether this process counts the slot correctly in its status.
     fn is_count_correct(&self, slot: Slot) -> bool {
-        let shard = slot.index() % self.shards.len();
-        self.shards[shard].shard.probe().is_count_correct(slot)
+        self.shard_probe(slot).is_count_correct(slot)
     }
 
     /// A hash of this process's data of a slot.

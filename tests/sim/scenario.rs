@@ -6,8 +6,10 @@ mod clients;
 mod language;
 mod messages;
 mod observer;
+mod recording;
 mod resp;
 mod runner;
+mod snapshot;
 mod state;
 mod transcript;
 

@@ -17,10 +17,13 @@ struct Options {
     /// Draw a sequence diagram.
     #[arg(long)]
     diagram: bool,
+    /// Also write a trace for docs/player/index.html to this file.
+    #[arg(long, value_name = "FILE")]
+    trace: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
-    let Options { file, diagram } = Options::parse();
+    let Options { file, diagram, trace } = Options::parse();
     let bytes = match std::fs::read(&file) {
         Ok(bytes) => bytes,
         Err(error) => {
@@ -28,11 +31,18 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let mut transcript = Transcript::default();
+    let mut transcript =
+        if trace.is_some() { Transcript::with_trace() } else { Transcript::default() };
     let result = scenario::run(&bytes, &mut transcript);
     let text = if diagram { transcript.diagram() } else { transcript.text() };
     // A pager may have quit.
     drop(std::io::stdout().write_all(text.as_bytes()));
+    if let Some((path, json)) = trace.zip(transcript.trace(&bytes, &result))
+        && let Err(error) = std::fs::write(&path, json)
+    {
+        eprintln!("{}: {error}", path.display());
+        return ExitCode::from(2);
+    }
     let (line, cause, status) = match result {
         Ok(()) => return ExitCode::SUCCESS,
         Err((line, Error::Failed(cause))) => (line, format!("FAILED: {cause}"), 1),

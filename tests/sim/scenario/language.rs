@@ -70,6 +70,7 @@ pub(super) enum Topic {
     Migration,
     Transactions,
     Leases,
+    Heartbeats,
     Permits,
     Frames,
     Resp,
@@ -99,16 +100,20 @@ pub(super) enum Operation {
 
 /// Returns the steps, or the number of the first wrong line and the cause.
 pub(super) fn parse(file: &[u8]) -> Result<Vec<Line>, (usize, String)> {
-    let text = decode(file).replace("\r\n", "\n");
     let mut lines = Vec::new();
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').split(['\n', '\r'])) {
-        let (groups, waits) = split(line).map_err(|cause| (number, cause))?;
+    for (number, line) in (1..).zip(source_lines(file)) {
+        let (groups, waits) = split(&line).map_err(|cause| (number, cause))?;
         if let Some(text) = groups.first().map(|words| words.join(" ")) {
             let step = step(groups, waits).map_err(|cause| (number, cause))?;
             lines.push(Line { number, text, step });
         }
     }
     Ok(lines)
+}
+
+pub(super) fn source_lines(file: &[u8]) -> Vec<String> {
+    let text = decode(file).replace("\r\n", "\n");
+    text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::to_owned).collect()
 }
 
 /// Windows PowerShell writes UTF-16.

@@ -187,6 +187,23 @@ pub(super) fn probe(datagram: &[u8], names: &Names) -> Option<String> {
     })
 }
 
+/// One datagram can be both a heartbeat and the reply to one.
+pub(super) struct Beat {
+    pub(super) is_request: bool,
+    pub(super) is_grant: bool,
+}
+
+pub(super) fn beat(datagram: &[u8]) -> Option<Beat> {
+    let message = capnp::serialize_packed::read_message(datagram, ReaderOptions::new()).ok()?;
+    let (is_request, epoch) = match message.get_root::<datagram::Reader<'_>>().ok()?.which().ok()? {
+        Which::Heartbeat(_) => (true, 0),
+        Which::Support(reply) => (false, reply.ok()?.get_epoch()),
+        Which::Beat(beat) => beat.map(|it| (it.get_sent() > 0, it.get_epoch().into())).ok()?,
+        _ => return None,
+    };
+    Some(Beat { is_request, is_grant: epoch > 0 })
+}
+
 /// Rows of an offset, two Cap'n Proto words, and their printable characters.
 pub(super) fn hex_dump(frame: &[u8]) -> impl Iterator<Item = String> {
     frame.chunks(16).enumerate().map(|(row, bytes)| {

@@ -36,7 +36,7 @@ pub(super) struct Observer {
 impl Observer {
     pub(super) fn show(&mut self, world: &World, topics: &[Topic]) {
         self.topics = topics.to_vec();
-        self.states = state::members(world, &self.names);
+        self.states.extend(state::members(world, &self.names));
     }
 
     fn shows(&self, topic: Topic) -> bool {
@@ -52,6 +52,9 @@ impl Observer {
     ) {
         let now = world.time.now;
         self.observe_states(world, out);
+        if let Some(recording) = &mut out.recording {
+            recording.state(world, self, false);
+        }
         for event in std::mem::take(&mut world.trace.events) {
             let message = match event {
                 Traced::Write { connection, end, bytes } => {
@@ -61,10 +64,10 @@ impl Observer {
                 Traced::Reply { connection, segment } => clients
                     .receive(connection, segment)
                     .map(|(host, text)| (Node(host).to(Client), text)),
-                Traced::Datagram { host, to, bytes } if self.shows(Topic::Probes) => {
-                    let arrow = host_at(to).and_then(|to| arrow(world, host, to));
-                    arrow.zip(messages::probe(&bytes, &self.names))
-                }
+                Traced::Datagram { host, to, bytes } => host_at(to).and_then(|to| {
+                    let text = self.describe_datagram(world, [host, to], &bytes)?;
+                    Some((arrow(world, host, to)?, text))
+                }),
                 Traced::Batch { host, from, to } if self.shows(Topic::Queues) => {
                     Some((Shard(host, from).to(Shard(host, to)), "batch".into()))
                 }
@@ -96,6 +99,23 @@ impl Observer {
             out.note(world.time.now, state.clone());
         }
         self.states = states;
+    }
+
+    /// Returns `None` if the datagram is not shown.
+    fn describe_datagram(&self, world: &World, hosts: [usize; 2], bytes: &[u8]) -> Option<String> {
+        let probe = self.shows(Topic::Probes).then(|| messages::probe(bytes, &self.names));
+        probe.flatten().or_else(|| {
+            let beat = self.shows(Topic::Heartbeats).then(|| messages::beat(bytes))??;
+            // All nodes exchange heartbeats. Only those that renew a watched lease are shown.
+            let [from_leader, to_leader] = hosts.map(|host| {
+                let instance = world.hosts[host].instance.as_ref();
+                self.watched.iter().any(|(_, slot)| {
+                    instance.and_then(|it| it.probe(*slot)).is_some_and(|replica| replica.leads)
+                })
+            });
+            let heartbeat = (beat.is_request && from_leader).then_some("Heartbeat");
+            heartbeat.or((beat.is_grant && to_leader).then_some("Grant")).map(str::to_owned)
+        })
     }
 
     fn observe_stream(

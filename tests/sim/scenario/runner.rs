@@ -57,6 +57,21 @@ impl<'a> Runner<'a> {
     }
 
     pub(super) fn execute(&mut self, line: &Line) -> Result<(), Error> {
+        if let Some(recording) = &mut self.transcript.recording {
+            recording.line(self.world.time.now, line);
+        }
+        let outcome = self.execute_step(line);
+        if let Some(recording) = &mut self.transcript.recording {
+            if matches!(line.step, Step::Start(_)) {
+                recording.begin(self.world.time.now);
+                recording.line(self.world.time.now, line);
+            }
+            recording.state(&self.world, &self.observer, true);
+        }
+        outcome
+    }
+
+    fn execute_step(&mut self, line: &Line) -> Result<(), Error> {
         let (first_output, echo) = (self.transcript.len(), format!("* {}", line.text));
         match &line.step {
             Step::Expect(text) => return self.expect(text),

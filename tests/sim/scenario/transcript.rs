@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
-use super::letter;
+use super::recording::Recording;
+use super::{Error, language, letter};
 
 const COLUMNS: usize = 96;
 
@@ -52,10 +53,29 @@ impl Party {
 pub struct Transcript {
     entries: Vec<(Option<Arrow>, String)>,
     last_entry_at: Option<Moment>,
+    pub(super) recording: Option<Recording>,
 }
 
 impl Transcript {
+    /// A transcript that also records a [trace](Self::trace).
+    pub fn with_trace() -> Self {
+        Self { recording: Some(Recording::default()), ..Self::default() }
+    }
+
+    /// The player's trace of the scenario `file`, unless the file is wrong.
+    pub fn trace(&self, file: &[u8], outcome: &Result<(), (usize, Error)>) -> Option<String> {
+        let failure = match outcome {
+            Ok(()) => None,
+            Err((line, Error::Failed(cause))) => Some((*line, cause.as_str())),
+            Err((_, Error::Invalid(_))) => return None,
+        };
+        Some(self.recording.as_ref()?.to_json(&language::source_lines(file), failure))
+    }
+
     pub(super) fn message(&mut self, now: Moment, arrow: Arrow, text: String) {
+        if let Some(recording) = &mut self.recording {
+            recording.message(now, arrow, &text);
+        }
         self.note_pause(now);
         self.entries.push((Some(arrow), text));
     }

@@ -1,14 +1,17 @@
 //! A read-only view of a shard's slots, for tests and invariant checks.
 
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::Config;
 use piccolo_schema::time::Moment;
+use piccolo_store::Entry;
 
 use crate::shard::clients::Clients;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::transactions::leader::stored::load_locks;
 use crate::shard::maintenance::Maintenance;
 use crate::shard::replicas::local_slot::LocalSlot;
+use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::slots::Slots;
 use crate::stats::comparisons::ComparisonGauges;
 
@@ -81,6 +84,21 @@ impl<'a> Probe<'a> {
     /// The bytes of the entries in a slot of this shard.
     pub fn bytes(&self, slot: Slot) -> usize {
         self.slots.local_slots[self.slots.slot_index(slot)].table.bytes()
+    }
+
+    /// The entry of `key` in database 0, if it is in this slot of this shard.
+    #[doc(hidden)]
+    pub fn entry(&self, slot: Slot, key: &[u8]) -> Option<Entry<'a>> {
+        let mut tables = self.slots.local_slots[self.slots.slot_index(slot)].table.iter();
+        let (_, table) = tables.find(|(database, _)| *database == Database::FIRST)?;
+        table.get(self.env.context.hasher.hash(key), key)
+    }
+
+    /// Whether a transaction has locked keys in a slot of this shard.
+    #[doc(hidden)]
+    pub fn has_locked_keys(&self, slot: Slot) -> bool {
+        let locks = self.slots.local_slots[self.slots.slot_index(slot)].locks();
+        locks.is_some_and(SlotLocks::has_locked_keys)
     }
 
     /// The term and the last change that the replica of a slot of this shard takes for durable.
