@@ -13,13 +13,13 @@ const html = installed("eslint-plugin-html");
 const globals = installed("globals");
 
 module.exports = [
-  { ignores: ["**/target/"] },
+  { ignores: ["**/target/", "docs/player/traces/"] },
   js.configs.recommended,
   // The newest syntax that Node 18 runs.
   { languageOptions: { ecmaVersion: 2022 } },
   {
-    // These scripts are joined into one module; each names what it takes from the others.
-    files: ["engine/src/admin/page/*.js"],
+    // The scripts of a page share one scope; each names what it takes from the others.
+    files: ["engine/src/admin/page/*.js", "docs/player/*.js"],
     languageOptions: {
       sourceType: "script",
       parserOptions: { ecmaFeatures: { impliedStrict: true } },

@@ -124,12 +124,13 @@ stage_python() {
   python3 -m tests.checks.mutants --check
 }
 
-stage javascript always cpu "eslint on all JavaScript, tsc on the web page"
+stage javascript always cpu "eslint on all JavaScript, tsc on the web page and the player"
 stage_javascript() {
   local bin=$PICCOLO_NODE_MODULES/.bin
   need "$bin/eslint" "$bin/tsc"
   "$bin/eslint" --config tests/eslint.config.js --max-warnings 0 .
   "$bin/tsc" -p engine/src/admin/page
+  "$bin/tsc" -p docs/player
 }
 
 stage shell always cpu "shellcheck on all shell scripts"
@@ -151,6 +152,12 @@ stage_book() {
   "$mdbook" build --dest-dir "$target/book"
   python3 -m tests.checks.book_links "$target/book"
   NODE_PATH=$PICCOLO_NODE_MODULES node tests/suites/browser/book.js "$target/book"
+}
+
+stage player always cpu "the player shows every story in Chromium, without a network"
+stage_player() {
+  need chromium node
+  NODE_PATH=$PICCOLO_NODE_MODULES node tests/suites/browser/player.js
 }
 
 stage public-api always cargo "released items stay compatible, and new internal ones are hidden"
@@ -585,6 +592,9 @@ stage_assertions() {
   run_test simulated --ignored three_nodes_form_a_cluster_and_serve_all
   run_test replicated --ignored a_command_without_a_leader_is_refused_after_the_leader_wait
 }
+
+stage bug-traces 12 cargo "the player's traces with bugs are current"
+stage_bug_traces() { python3 -m tests.tour check --bugs; }
 
 stage exercises full cargo "each scenario of the tour fails under its chapter's mutant"
 stage_exercises() { python3 -m tests.tour exercise all; }

@@ -1,4 +1,4 @@
-"""Runs the tour's scenarios and exercises, and keeps its pages current.
+"""Runs the tour's scenarios and exercises, and keeps its pages and traces current.
 
 PICCOLO_SCENARIO names a prebuilt `scenario` program, for everything but exercises.
 """
@@ -13,7 +13,7 @@ from pathlib import Path
 from tests.checks.mutants.sandbox import ROOT
 from tests.checks.mutants.schemata import VARIABLE
 
-from . import new_command, pages
+from . import new_command, pages, traces
 from .excerpts import excerpt
 from .exercises import (
     CHAPTER_COUNT,
@@ -26,10 +26,7 @@ from .exercises import (
     mutant_of,
     scenario_file,
 )
-from .program import files, program
-
-# The exit status of `scenario` if an expectation or an invariant fails.
-FAILED = 1
+from .program import FAILED, files, program
 
 
 @functools.cache
@@ -56,7 +53,7 @@ def generate(marker: list[str]) -> str:
     raise ValueError("wrong marker; tests/tour/pages.py lists the forms")
 
 
-def refresh(paths: list[Path], *, may_change: bool) -> int:
+def refresh(paths: list[Path], *, may_change: bool, runs_bugs: bool) -> int:
     problems = []
     for path in paths or files("*.md"):
         old = path.read_text()
@@ -65,6 +62,10 @@ def refresh(paths: list[Path], *, may_change: bool) -> int:
         if may_change and new != old:
             path.write_text(new)
             print(f"refreshed {os.path.relpath(path)}: check that its prose still fits")
+    if not paths and may_change:
+        traces.refresh()
+    elif not paths:
+        problems += traces.check(runs_bugs=runs_bugs)
     if problems:
         raise ValueError("\n".join(problems))
     if not paths:
@@ -113,13 +114,18 @@ def main() -> int:
     mutates.add_argument("file", nargs="?", help="your own scenario, in place of the chapter's")
     for command in runs, mutates:
         command.add_argument("--diagram", action="store_true", help="draw a sequence diagram")
+        command.add_argument("--trace", metavar="FILE", help="write a trace for docs/player")
     for name, verb in ("refresh", "update"), ("check", "report"):
-        command = commands.add_parser(name, help=f"{verb} stale excerpts and transcripts")
+        command = commands.add_parser(name, help=f"{verb} stale excerpts, transcripts, traces")
         command.add_argument("pages", nargs="*", type=Path, help="default: all Markdown")
+    bugs_help = "also run the traces with bugs, which needs the exercises' build"
+    commands.choices["check"].add_argument("--bugs", action="store_true", help=bugs_help)
     options = parser.parse_args()
     if options.command in ("refresh", "check"):
-        return refresh(options.pages, may_change=options.command == "refresh")
+        may_change = options.command == "refresh"
+        return refresh(options.pages, may_change=may_change, runs_bugs=may_change or options.bugs)
     flags = ["--diagram"] if options.diagram else []
+    flags += ["--trace", options.trace] if options.trace else []
     if options.command == "run":
         return run(options.file, flags)
     names = CHAPTERS if options.chapter == "all" else [chapter(options.chapter) or options.chapter]

@@ -22,6 +22,8 @@ BUILD = (
 SOURCES = ["Cargo.*", "tests/tour/build.toml", "tests/sim"]
 SOURCES += ["common", "engine", "gossip", "ring", "schema"]
 SOURCES += [":!*.md", ":!engine/src", ":!engine/cli"]
+# The exit status of `scenario` if an expectation or an invariant fails.
+FAILED = 1
 
 
 @functools.cache

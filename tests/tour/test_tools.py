@@ -1,11 +1,14 @@
 """Tests of the scenario language, and of the check for stale pages."""
 
+import json
 import subprocess
 import sys
 import tempfile
 import unittest
 from pathlib import Path
+from unittest.mock import patch
 
+from . import traces
 from .excerpts import excerpt
 from .program import program
 
@@ -100,6 +103,33 @@ class ToolTests(unittest.TestCase):
     def test_the_first_failure_is_reported(self) -> None:
         result = self.scenario("start 1\nA> PING\nexpect 1\nB> PING")
         assert (result.returncode, ":3: FAILED: expected" in result.stderr) == (1, True), result
+
+    def test_a_trace_has_the_state_the_messages_and_the_failure(self) -> None:
+        self.file.write_text("# Why\nstart 3\nwatch x\nA> SET x 1\nkill A\nwait 2s\nexpect 7")
+        path = self.file.with_name("trace")
+        assert self.execute(program(), "--trace", path).returncode == 1
+        trace = json.loads(path.read_text())
+        assert (trace["source"][0], trace["failure"]["line"]) == ("# Why", 7)
+        state = {}
+        for event in trace["events"]:
+            state.update(event.get("state", {}))
+        replicas = state["keys"][0]["replicas"]
+        assert {node: (it["role"], it["term"], it["value"]) for node, it in replicas.items()} == {
+            "B": ("leader", 2, "1"),
+            "C": ("follower", 2, "1"),
+        }
+        assert set(state["leaders"]) == {"B", "C"}
+        texts = [event["message"]["text"] for event in trace["events"] if "message" in event]
+        assert texts == ["SET x 1", "OK"]
+
+    def test_a_stale_trace_is_reported(self) -> None:
+        folder = self.file.parent
+        with patch.multiple(traces, FOLDER=folder, STORIES=["08-wal"]):
+            current = traces.script("08-wal", has_bug=False)
+            (folder / "08-wal-bug.js").write_text(traces.bug_line("08-wal"))
+            for text, count in (current, 0), (current.replace("fsync", "sync"), 1):
+                (folder / "08-wal.js").write_text(text)
+                assert len(traces.check(runs_bugs=False)) == count
 
     def test_a_stale_block_fails_until_it_is_refreshed(self) -> None:
         tour = (sys.executable, "-m", "tests.tour")

@@ -152,12 +152,15 @@ pub(crate) fn same_page(folder: &Path, path: &str) -> PathBuf {
 /// Whether the page has a heading with this anchor. The empty anchor always exists. A line number
 /// in a source file is refused, since it would go stale unnoticed.
 pub(crate) fn has_anchor(page: &Path, anchor: &str) -> bool {
-    if anchor.is_empty() || page.extension().is_none_or(|extension| extension != "md") {
-        return anchor.is_empty();
+    let text = || fs::read_to_string(page).unwrap();
+    let is_its_heading =
+        |line: &str| line.starts_with('#') && anchor_of(line.trim_matches(['#', ' '])) == anchor;
+    match page.extension().and_then(|extension| extension.to_str()) {
+        _ if anchor.is_empty() => true,
+        Some("md") => text().lines().any(is_its_heading),
+        Some("html") => text().contains(&format!(" id=\"{anchor}\"")),
+        _ => false,
     }
-    let text = fs::read_to_string(page).unwrap();
-    text.lines()
-        .any(|line| line.starts_with('#') && anchor_of(line.trim_matches(['#', ' '])) == anchor)
 }
 
 /// The anchor that a heading gets: lower case, punctuation dropped, spaces turned to hyphens.
