@@ -125,7 +125,7 @@ function showTrace(trace, steps, link) {
 function showStory(index) {
   const link = stories.find((it) => `#${it.id}` === location.hash) ?? stories[0];
   const runs = traces.get(link.id) ?? [];
-  const [correct, broken] = runs.map((trace) => stepsOf(trace, link.dataset.damage));
+  const [correct, broken] = runs.map((trace) => stepsOf(trace, link.dataset));
   const divergence = broken.findIndex((step, at) => step.sentence !== correct[at]?.sentence);
   const hasBug = byId("bug").checked;
   showTrace(runs[Number(hasBug)], hasBug ? broken : correct, link);
@@ -140,7 +140,7 @@ async function showFile(file) {
     if (file.size > TRACE_BYTES_MAX) throw new Error("It has over 16 MiB; shorten the scenario.");
     const trace = JSON.parse(await file.text());
     if (trace?.format !== 1) throw new Error("It is not a trace of this player's format.");
-    showTrace(trace, stepsOf(trace));
+    showTrace(trace, stepsOf(trace, {}));
     player.divergence = -1;
     history.replaceState(null, "", "#own");
     stopAt(0);

@@ -21,10 +21,11 @@ function cell(/** @type {string} */ text, /** @type {string | undefined} */ old,
 const absent = (text, columns) => [html("td", { class: "soft", colspan: columns }, text)];
 
 /** @param {Replica} replica */
-function replicaTexts({ role, term, version, committed, value, locked }) {
+function replicaTexts({ role, term, version, committed, value, locked, lease }) {
   const notes = [role === "leader" && !committed && "not committed", locked && "locked"];
   const noted = notes.filter(Boolean).map((note) => ` (${note})`).join("");
-  return [role, `${term}`, version, `${value ?? "none"}${noted}`];
+  const part = lease === "expired" ? "thinks it leads" : role;
+  return [part, `${term}`, version, `${value ?? "none"}${noted}`];
 }
 
 /** @param {Replica} replica @param {number} micros */

@@ -23,7 +23,8 @@ const GOSSIP = [
   [/^ping-req (.)/, (it, target) =>
     `${it.from} has no answer from ${target}. Only their link may be broken, so ${it.from} asks
     ${it.to} to ping ${target} too.`],
-  [/^nack$/, (it) => `${it.from} tells ${it.to} that its own ping got no answer either.`],
+  [/^nack$/, (it) =>
+    `${it.from} tells ${it.to} that it has pinged the silent node too, and got no answer.`],
 ];
 
 /** @type {Pattern[]} */
@@ -81,6 +82,15 @@ const ELECTIONS = [
   [/^ReturnPermit/, (it) => `${it.from} returns its permit to ${it.to}.`],
 ];
 
+/** What a leader confirms for each step of a transaction. @type {Record<string, string>} */
+const OUTCOMES = {
+  check: "the intent is on disk",
+  decide: "the decision is stored",
+  install: "the write is applied, and the key is unlocked",
+  apply: "the intent is deleted",
+  forget: "the decision is deleted",
+};
+
 /** @type {Pattern[]} */
 const TRANSACTIONS = [
   [/^run (.*)/, (it, command) =>
@@ -88,25 +98,30 @@ const TRANSACTIONS = [
   [/^(stage|prepare)/, (it) =>
     `${it.from} asks ${it.to} to replicate the pending write as an intent, which survives a crash.
     The keys themselves do not change yet.`],
-  [/^check/, (it) => `${it.from} asks ${it.to} to confirm that the intent is on disk.`],
+  [/^check/, (it) =>
+    `${it.from} asks ${it.to} to confirm that the intent is on disk. The client need not
+    wait for that, as for any other write, but no key may change before.`],
   [/^(decide|commit)/, (it) =>
     `${it.from} tells ${it.to} to record that the transaction has committed, to apply its write,
     and to unlock.`],
   [/^install/, (it) => `${it.from} tells ${it.to} to apply its write, and to unlock.`],
-  [/^apply/, (it) => `${it.from} tells ${it.to} to finish: to apply and delete its intent.`],
+  [/^apply/, (it) =>
+    `${it.from} tells ${it.to} that the decision is safe, so ${it.to} can finish its part and delete
+    its intent.`],
   [/^forget/, (it) => `No slot needs the decision any more, so ${it.to} may delete it.`],
   [/^Reply WROTE$/, (it) => it.asked.startsWith("run")
     ? `${does(it.from, "report")} that the key is locked, and that the write is computed.`
     : `${does(it.from, "report")} that the write is replicated. Once all slots have their intents,
     the transaction has committed: whoever finds them all can finish it.`],
-  [/^Reply DONE$/, (it) => `${does(it.from, "confirm")} to ${it.to} that \`${it.asked}\` is done.`],
+  [/^Reply DONE$/, (it) =>
+    `${does(it.from, "confirm")} to ${it.to} that ${OUTCOMES[it.asked] ?? "the step is done"}.`],
 ];
 
 /** @type {Pattern[]} */
 const OTHERS = [
   [/^CancelRequest/, (it) =>
-    `${it.from} does not repeat the command. It asks the new leader ${it.to} to cancel the command,
-    in case it has not been executed.`],
+    `${it.from} does not repeat the command. It asks ${it.to}, which has just won an election, to
+    cancel the command in case it has not been executed.`],
   [/^Reply (\(error\) \w+|.*)/, (it, reply) => `${it.from} returns ${reply} to ${it.to}.`],
   [/^WAL block/, (it) => `${it.from} appends to its WAL. The disk has not stored that yet.`],
   [/^fsync done/, () => "The fsync has finished, so the disk has stored the change."],
@@ -120,17 +135,19 @@ function replySentence({ from, key, slot, asked }, text) {
   const replica = key?.replicas[from];
   const lacksLease = replica?.role === "leader" && replica.lease === "expired";
   if (text.startsWith("(error) UNKNOWN")) {
-    return `${from} gives up, and answers UNKNOWN. It has no confirmation of the write, and cannot
-      tell whether the write or only the confirmation was lost.`;
+    return `${from} answers UNKNOWN: the write may or may not have happened. ${from} cannot tell
+      whether the write was lost or only its confirmation.`;
   }
   if (text.startsWith("(error) CLUSTERDOWN")) {
     const cause = lacksLease
       ? `Without a lease, ${from} cannot rule out that another leader has accepted a newer value.`
       : `${from} reaches no leader of ${slot}.`;
-    return `${cause} So it answers with an error, and not with a value that may be out of date.`;
+    return `${cause} So it answers with the error CLUSTERDOWN, and not with a value that may be
+      out of date.`;
   }
+  const value = text === "(nil)" ? "(nil), which means that the key does not exist" : text;
   const answers = asked ? `answers ${asked} with` : "sends its client";
-  return `${from} ${answers} ${text}${lacksLease ? ", although it has no lease" : ""}.`;
+  return `${from} ${answers} ${value}${lacksLease ? ", although it has no lease" : ""}.`;
 }
 
 /**
@@ -208,7 +225,8 @@ function rebalancedSentence(before, after) {
     return change > 0 ? [`${node} has ${verb} ${change}`] : [];
   });
   const all = [...changes(1, "received"), ...changes(-1, "deleted")];
-  const copies = all.length > 0 ? ` Of the replicas, each with its keys, ${list(all)}.` : "";
+  const copies = all.length > 0 ? ` A slot has several replicas, so more of those
+    move: ${list(all)}.` : "";
   return `The slots have moved, and every slot has the leader that the ring wants.${copies}`;
 }
 
@@ -238,10 +256,17 @@ function viewChanges(before, after) {
   return Object.entries(after.views).flatMap(([node, view]) =>
     Object.entries(view).flatMap(([member, { state, incarnation }]) => {
       const old = before.views[node]?.[member];
+      if (member === node && old && incarnation > old.incarnation) {
+        return [`${node} announces itself anew with incarnation ${incarnation}, which replaces all
+          older news about ${node}, such as a suspicion.`];
+      }
       if (member === node || old?.state === state) return [];
       if (!old) return [`${node} learns of ${member}.`];
       if (state === "suspect") {
-        return [`${node} now suspects ${member}, because some node's pings to ${member} failed.`];
+        const isFirst = Object.values(before.views).every((it) => it[member]?.state !== state);
+        return [isFirst
+          ? `${node} has got no answer from ${member}, and now suspects that it has failed.`
+          : `The suspicion of ${member} spreads by gossip, and ${node} now shares it.`];
       }
       if (state === "dead") {
         return [`${member} has not refuted the suspicion in time, so ${node} takes it for dead.`];

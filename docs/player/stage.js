@@ -148,7 +148,8 @@ function messageLabel(frame) {
   if (client >= 0) {
     const { x, y } = points[client];
     const hasRoomBelow = Math.abs(y) < RADIUS.client - 30;
-    const point = hasRoomBelow ? { x, y: y + 30 } : { x: x + 45 + labelWidth(text) / 2, y };
+    const beside = { x: x + 45 + labelWidth(text) / 2, y };
+    const point = hasRoomBelow ? { x: x * 1.2, y: y + 30 } : beside;
     return [label(point, text, "message")];
   }
   if (frame.names.length === 1) return [label({ x: 0, y: 100 }, text, "message")];

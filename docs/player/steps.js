@@ -86,7 +86,9 @@ class StepList {
       const sentence = messageSentence(messages, this.state, asked);
       Object.assign(last, { messages, sentence, moments: [...this.moments] });
     } else {
-      this.add(micros, messageSentence([message], this.state, asked), { messages: [message] });
+      const sentence = messageSentence([message], this.state, asked);
+      const again = sentence === last.sentence ? "Another try: " : "";
+      this.add(micros, again + sentence, { messages: [message] });
     }
     if (message.from === "client") this.waiting.add(message.to);
     if (message.to === "client") this.waiting.delete(message.from);
@@ -141,8 +143,8 @@ function movesFollow(later) {
   return Boolean(next && !next.primaries && !next.nodes);
 }
 
-/** @param {Trace} trace @param {string} [damage] what the story's bug has done in the end */
-function stepsOf({ events, failure }, damage) {
+/** @param {Trace} trace @param {{lesson?: string, damage?: string}} story its two endings */
+function stepsOf({ events, failure }, { lesson, damage }) {
   const list = new StepList();
   events.forEach(({ micros, line, message, state }, index) => {
     if (line) list.onLine(micros, line);
@@ -157,7 +159,7 @@ function stepsOf({ events, failure }, damage) {
     const cause = `Line ${failure.line} of the scenario has failed: ${failure.cause}.`;
     list.add(end, `The end. ${damage ?? cause}`, { tone: "bad" });
   } else {
-    list.add(end, "The end. The cluster has done what the scenario expects.", { tone: "good" });
+    list.add(end, `The end. ${lesson ?? "Every expectation has held."}`, { tone: "good" });
   }
   return list.steps;
 }

@@ -2,7 +2,7 @@
 addTrace("08-wal",{
 "failure":null,
 "format":1,
-"source":["# One node writes each change to a file, its write-ahead log (WAL). The change survives a power","# cut only after an fsync, which makes the disk store it.","start 1 disk=always","show wal","A> SET x 1","show nothing","# The power fails right after the reply. The node then restarts from its disk.","power-cut A","restart A","settle","A> GET x","expect 1",""],
+"source":["# One node writes each change to a file, its write-ahead log (WAL). The change survives a power","# cut only after an fsync, which makes the disk store it.","start 1 disk=always","show wal","A> SET x 1","show nothing","# The power fails right after the reply. The node restarts, and reads its WAL. Once the node has","# settled, a client asks for x.","power-cut A","restart A","settle","A> GET x","expect 1",""],
 "events":[
 {"line":{"number":3,"text":"start 1 disk=always"},"micros":0},
 {"micros":0,"state":{"cuts":[],"held":{"A":256},"keys":[],"leaders":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA","nodes":{"A":{"runs":true,"starts":1}},"primaries":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA","views":{"A":{"A":{"incarnation":1,"state":"alive"}}}}},
@@ -13,15 +13,15 @@ addTrace("08-wal",{
 {"message":{"blocked":false,"from":"A.disk","text":"fsync done","to":"A"},"micros":5040},
 {"message":{"blocked":false,"from":"A","text":"OK","to":"client"},"micros":6080},
 {"line":{"number":6,"text":"show nothing"},"micros":6080},
-{"line":{"number":8,"text":"power-cut A"},"micros":6080},
+{"line":{"number":9,"text":"power-cut A"},"micros":6080},
 {"micros":7080,"state":{"nodes":{"A":{"runs":false,"starts":1}},"views":{}}},
 {"micros":7080,"state":{"held":{},"leaders":"----------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------","primaries":"----------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------------"}},
-{"line":{"number":9,"text":"restart A"},"micros":7080},
+{"line":{"number":10,"text":"restart A"},"micros":7080},
 {"micros":7080,"state":{"nodes":{"A":{"runs":true,"starts":2}},"views":{"A":{"A":{"incarnation":1,"state":"alive"}}}}},
 {"micros":8080,"state":{"held":{"A":256},"leaders":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA","primaries":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}},
-{"line":{"number":10,"text":"settle"},"micros":8080},
-{"line":{"number":11,"text":"A> GET x"},"micros":2008080},
+{"line":{"number":11,"text":"settle"},"micros":8080},
+{"line":{"number":12,"text":"A> GET x"},"micros":2008080},
 {"message":{"blocked":false,"from":"client","text":"GET x","to":"A"},"micros":2008080},
 {"message":{"blocked":false,"from":"A","text":"\"1\"","to":"client"},"micros":2010120},
-{"line":{"number":12,"text":"expect 1"},"micros":2010120}
+{"line":{"number":13,"text":"expect 1"},"micros":2010120}
 ]});

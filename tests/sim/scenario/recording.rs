@@ -52,11 +52,14 @@ impl Recording {
     /// Records the parts of the state that have changed. The ring may lag, unless `is_exact`.
     pub(super) fn state(&mut self, world: &World, observer: &Observer, is_exact: bool) {
         let (Some(began_at), now) = (self.began_at, world.time.now) else { return };
+        let keys = snapshot::keys(world, observer, began_at);
+        // The counts of slots must agree with a watched key's new leader.
+        let is_exact = is_exact || self.state.get("keys") != Some(&keys);
         let mut parts = vec![
             ("nodes", snapshot::nodes(world)),
             ("cuts", snapshot::cuts(world)),
             ("views", snapshot::views(world, &observer.names)),
-            ("keys", snapshot::keys(world, observer, began_at)),
+            ("keys", keys),
         ];
         if is_exact || now.since(self.ring_recorded_at) >= RING_INTERVAL {
             self.ring_recorded_at = now;
