@@ -15,9 +15,9 @@ const PACE: [&str; 2] = ["--move-steps-per-second=0", "--move-bytes-per-second=1
 
 #[test]
 #[ignore = "needs node and chromium"]
-fn an_operator_follows_a_join_and_a_crash_in_chromium() {
+fn an_operator_follows_a_join_a_crash_and_a_leave_in_chromium() {
     let folder = folder("page");
-    let mut nodes = four_nodes(&folder);
+    let mut nodes = six_nodes(&folder);
     let mut command = Command::new("node");
     command.env("NODE_PATH", node_modules());
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/suites/browser/page.js"));
@@ -41,8 +41,8 @@ fn an_operator_follows_a_join_and_a_crash_in_chromium() {
 }
 
 /// Nodes that are not started yet. The first creates the cluster, and requires the token.
-fn four_nodes(folder: &Path) -> [Node; 4] {
-    let mut nodes = ["node-1", "node-2", "node-3", "node-4"].map(|name| {
+fn six_nodes(folder: &Path) -> [Node; 6] {
+    let mut nodes = ["node-1", "node-2", "node-3", "node-4", "node-5", "node-6"].map(|name| {
         let data = format!("--data-dir={}/data/{name}", folder.display());
         Node::new(name, folder).paced().flags(PACE).flags(["--shards=1", &data])
     });

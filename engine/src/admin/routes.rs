@@ -157,6 +157,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/metrics" => metrics.reply(request.headers()),
         "/v1/cluster" => {
             let forecast = Forecast::of(status, &diagnostics);
+            let members = diagnostics.listed_members(status);
             let mut reply = diagnostics.into_cluster_reply(status);
             let is_needed = reply.is_capacity_low();
             // The forecast assumes that every slot has a quorum now.
@@ -165,7 +166,12 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
                 forecast.survival().filter(|it| is_served || !it.node.keeps_majorities);
             reply.growth = forecast.growth().map(|growth| Growth { is_needed, ..growth });
             reply.hints.extend(metrics.hints());
-            json(ok, &reply)
+            if query == Some(page::OVERVIEW_QUERY) {
+                let (slots, events) = (&status.slots, view.events());
+                json(ok, &page::ClusterWithOverview::new(reply, members, slots, events))
+            } else {
+                json(ok, &reply)
+            }
         }
         "/v1/cluster/activity" => {
             let has_token = request.extensions().get::<access::TokenRequired>().is_some();

@@ -293,6 +293,19 @@ fn leaving_is_refused_for_the_last_node_and_when_the_queue_is_full() {
 }
 
 #[test]
+fn the_overview_adds_the_replies_of_other_routes_to_the_cluster() {
+    let admin = Admin::start(Limits::default());
+    admin.view.publish(Status { moves_paused: true, ..status() });
+    let mut cluster = admin.json("/v1/cluster?overview=true");
+    let overview = cluster.as_object_mut().unwrap().remove("overview").unwrap();
+    assert_eq!(cluster, admin.json("/v1/cluster"));
+    for route in ["health", "members", "slots", "events"] {
+        assert_eq!(overview[route], admin.json(&format!("/v1/cluster/{route}")), "{route}");
+    }
+    assert_eq!(overview["slots_served"], 16_000);
+}
+
+#[test]
 fn migrations_are_shown_and_pause_and_resume_reach_the_reactor() {
     let admin = Admin::start(Limits::default());
     let moves = admin.json("/v1/cluster/moves");

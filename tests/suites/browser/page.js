@@ -2,8 +2,8 @@
 //
 //   node page.js PICCOLO LOADGEN FOLDER TOKEN CLIENT,ADMIN...
 //
-// ../page.rs passes the addresses of four nodes, and starts or kills a node when this script writes
-// `start NAME` or `kill NAME` to standard error. Pictures go to FOLDER.
+// tests/system/page.rs passes the addresses of six nodes, and starts or kills a node when this
+// script writes `start NAME` or `kill NAME` to standard error. Screenshots go to FOLDER.
 // The browser is $PICCOLO_CHROMIUM, or `chromium` on the PATH.
 
 const assert = require("node:assert/strict");
@@ -11,10 +11,14 @@ const { execFileSync, spawn } = require("node:child_process");
 const { once } = require("node:events");
 const http = require("node:http");
 const { setTimeout: pause } = require("node:timers/promises");
+const { isDeepStrictEqual } = require("node:util");
 const { launchChromium } = require("./chromium.js");
+const { SLOTS, readScreen, watchForContradictions } = require("./first_screen.js");
 
 const [piccolo, loadgen, folder, TOKEN, ...addresses] = process.argv.slice(2);
 const PATIENCE_MILLIS = 120_000;
+const DESKTOP = { width: 1280, height: 800 };
+const CLUSTER = "v1/cluster?overview=true";
 
 const address = (number, listener) =>
   addresses[number - 1].split(",")[listener === "admin" ? 1 : 0];
@@ -28,8 +32,8 @@ const ask = (...words) =>
 const startNode = (number) => console.error(`start node-${number}`);
 const killNode = (number) => console.error(`kill node-${number}`);
 
-function startLoad(...words) {
-  const child = spawn(loadgen, ["run", ...words], { stdio: "ignore" });
+function startProgram(program, ...words) {
+  const child = spawn(program, words, { stdio: "ignore" });
   process.on("exit", () => child.kill("SIGKILL"));
 }
 
@@ -47,6 +51,56 @@ const press = (page, name) => page.getByRole("button", { name, exact: true }).pr
 async function type(page, label, text) {
   await page.getByLabel(label).fill(text);
   await page.keyboard.press("Enter");
+}
+
+// Opens node 2's page in another tab, which gets each reply for the cluster after `change`.
+async function withChangedReplies(page, change, check) {
+  const tab = await page.context().newPage();
+  await tab.route(url(2) + CLUSTER, async (route) => {
+    const json = await (await route.fetch()).json();
+    change(json);
+    await route.fulfill({ json });
+  });
+  await tab.goto(url(2));
+  await check(tab);
+  await tab.unrouteAll({ behavior: "ignoreErrors" });
+  await tab.close();
+}
+
+// What `piccolo status` says at node 1, in the terms of `readScreen`.
+function readStatus() {
+  const words = ["status", "--admin", address(1, "admin"), "--admin-token", `${folder}/token`];
+  const { state, findings, nodes } = JSON.parse(run(piccolo, ...words, "-o", "json"));
+  const text = run(piccolo, ...words);
+  const member = ([, name, state]) => {
+    const node = nodes.find((one) => one.name === name);
+    return { name, state, led: node ? `${((100 * node.slots_led) / SLOTS).toFixed(1)}%` : "" };
+  };
+  return {
+    state,
+    findings: findings.map((finding) => finding.text.replaceAll("`", "")),
+    served: Number(text.match(/^slots +(\d+) of/m)[1]),
+    members: [...text.matchAll(/^(node-\d) {2,}(\w+)/gm)].map(member),
+  };
+}
+
+// The two are read at different times, so counts in the findings may differ, and the rest may need
+// several attempts.
+async function fitsAndAgreesWithStatus(page, name) {
+  const essence = ({ state, findings, served, members }) => ({
+    state,
+    served,
+    findings: findings.filter((text) => !/^(Every key is served|Hint|Leaders are)/.test(text))
+      .map((text) => text.replace(/(?<!node-)\b\d+/g, "N")),
+    members: members.map((it) => [it.name, it.state, Math.round(parseFloat(it.led) || 0)]),
+  });
+  let screen, status;
+  await until("the page agrees with status", async () => {
+    [screen, status] = [await readScreen(page), essence(readStatus())];
+    return isDeepStrictEqual(essence(screen), status);
+  }).catch(() => assert.deepEqual(essence(screen), status));
+  await photograph(page, name, "light", DESKTOP.width);
+  assert.deepEqual(screen.cutOff, []);
 }
 
 async function asksForTheTokenOnceInEachTab(page) {
@@ -69,7 +123,7 @@ async function asksForTheTokenOnceInEachTab(page) {
 async function showsTheSumOfTheRates(page) {
   const sums = [];
   await until("the page shows the sum of the rates of two busy nodes", async () => {
-    const { nodes } = await (await page.waitForResponse(`${url(1)}v1/cluster`)).json();
+    const { nodes } = await (await page.waitForResponse(url(1) + CLUSTER)).json();
     const rates = nodes.map(({ load }) => load?.commands_per_second).filter(Boolean);
     if (rates.length >= 2) sums.push(rates.reduce((sum, rate) => sum + rate));
     const shown = await page.locator("#totals dd").nth(1).textContent();
@@ -79,16 +133,18 @@ async function showsTheSumOfTheRates(page) {
 
 async function showsThreeMembersAndTheirLoad(page) {
   await sees(page, "#members", /(alive\d\d\.\d%\d.*){3}/);
-  await sees(page, "#verdict", /OK\s*All is well\.\s*$/);
+  await sees(page, "#verdict", /OK\s*Every key is served\.\s*$/);
   await sees(page, "#survival", "Survives a node's loss: yes");
-  await sees(page, "#moves", "No slots to migrate");
+  const unused = "#rebalancing, #evictions, #local, #egress, #databases";
+  await until("unused features are hidden", async () =>
+    (await page.locator(unused).filter({ visible: true }).count()) === 0);
   run(loadgen, "load", address(1, "client"), "--keys=20k", "--value-size=4000", "-c4", "-P16");
   for (const number of [1, 2]) {
     const rate = `--rate=${120 + 20 * number}`;
     const load = ["--keys=20k", "--ratio=get=1", rate, "--duration=10m", "-c4"];
-    startLoad(address(number, "client"), ...load);
+    startProgram(loadgen, "run", address(number, "client"), ...load);
   }
-  await sees(page, "#totals", /3 of 3Operations\/s[1-9][\d,]*Worst p99\d.*Keys20,000/);
+  await sees(page, "#totals", /3 of 3Operations\/s[1-9][\d,]*Worst p99\d.*\(approx\.\)20,000/);
   await sees(page, "#members", /(100\.0%[\d,]+20,000.*){3}/);
   await showsTheSumOfTheRates(page);
   redis("-n", "16", "mset", "a", "1", "b", "2");
@@ -105,49 +161,63 @@ async function showsNoRateOfANodeWithoutClients(page) {
 async function keepsColoursWhenAMemberIsAdded(page) {
   const colours = (of) => of.locator("#members button.member", { hasText: "node-" })
     .locator(".swatch").evaluateAll((all) => all.map((swatch) => swatch.style.background));
-  const tab = await page.context().newPage();
-  await tab.route("**/v1/cluster/members", async (route) => {
-    const members = await (await route.fetch()).json();
-    await route.fulfill({ json: [{ ...members[0], name: "anna" }, ...members] });
+  const add = ({ overview: { members } }) => members.unshift({ ...members[0], name: "anna" });
+  await withChangedReplies(page, add, async (tab) => {
+    await sees(tab, "#members", "anna");
+    assert.deepEqual(await colours(tab), await colours(page));
   });
-  await tab.goto(url(2));
-  await sees(tab, "#members", "anna");
-  assert.deepEqual(await colours(tab), await colours(page));
   assert.equal(new Set(await colours(page)).size, 3);
-  await tab.unrouteAll({ behavior: "ignoreErrors" });
-  await tab.close();
 }
 
-async function listsTheProblemsOfAHundredMembersFirst(page) {
-  const tab = await page.context().newPage();
-  await tab.route("**/v1/cluster/members", async (route) => {
-    const members = await (await route.fetch()).json();
+async function scrollsAHundredMembersWithTheProblemsFirst(page) {
+  const add = ({ overview: { members } }) => {
     const dead = (_, number) => ({ ...members[0], name: `other-${number}`, state: "dead" });
-    await route.fulfill({ json: [...members, ...Array.from({ length: 97 }, dead)] });
+    members.push(...Array.from({ length: 97 }, dead));
+  };
+  await withChangedReplies(page, add, async (tab) => {
+    await sees(tab, "#summary", "3 alive, 97 dead");
+    await photograph(tab, "hundred", "light", DESKTOP.width);
+    const { members, cutOff } = await readScreen(tab);
+    assert.deepEqual([members.length, members[0].name], [100, "other-0"]);
+    assert.deepEqual(cutOff.filter((text) => !/^(other-([4-9]|\d\d)|node-\d)127/.test(text)), []);
   });
-  await tab.goto(url(2));
-  await sees(tab, "#summary", "3 alive, 97 dead");
-  const rows = tab.locator("#members tbody tr");
-  assert.equal(await rows.count(), 10);
-  assert.match(await rows.first().innerText(), /other-0/);
-  await press(tab, "Show all 100");
-  await sees(tab, "#members", "node-3");
-  await tab.unrouteAll({ behavior: "ignoreErrors" });
-  await tab.close();
 }
 
 async function showsAReplacedMemberWithoutAWarning(page) {
-  const tab = await page.context().newPage();
-  await tab.route("**/v1/cluster/members", async (route) => {
-    const members = await (await route.fetch()).json();
-    const former = { ...members[0], name: "former", state: "dead", retired: true, replaced: true };
-    await route.fulfill({ json: [...members, former] });
+  const former = { name: "former", state: "dead", retired: true, replaced: true };
+  const add = ({ overview: { members } }) => members.push({ ...members[0], ...former });
+  await withChangedReplies(page, add, async (tab) => {
+    await sees(tab, "#members .state.soft", "retired");
+    await sees(tab, "#totals", "Nodes up3 of 3");
   });
-  await tab.goto(url(2));
-  await sees(tab, "#members .state.soft", "retired");
-  await sees(tab, "#totals", "Nodes up3 of 3");
-  await tab.unrouteAll({ behavior: "ignoreErrors" });
-  await tab.close();
+}
+
+async function showsTheTrafficBetweenZones(page) {
+  const addZone = ({ overview: { members } }) => (members[0].zone = "east");
+  await withChangedReplies(page, addZone, async (tab) => {
+    await sees(tab, "#local", /this node: .*started: [\d.]+%$/);
+    await sees(tab, "#egress", /started: 0\sB$/);
+  });
+}
+
+async function worksWithTheRepliesOfAnOlderRelease(page) {
+  await withChangedReplies(page, (cluster) => delete cluster.overview, async (tab) => {
+    await sees(tab, "#totals", "Nodes up3 of 3");
+    await sees(tab, "#ring", "16,384of 16,384 slotsserved");
+  });
+}
+
+// The replies of the moment between two steps of a leave, when no sender has a slot to move.
+async function saysNothingOfMovesWhileANodeAwaitsSlots(page) {
+  const events = ["no slots are left to migrate", "slots are pending migration"];
+  const change = ({ nodes, overview }) => {
+    nodes[0].ready = false;
+    overview.events = events.map((text) => ({ text, seconds_ago: 0 }));
+  };
+  await withChangedReplies(page, change, async (tab) => {
+    await sees(tab, "#members", "not ready");
+    assert.doesNotMatch(await tab.innerText("body"), /no slots|all is well/i);
+  });
 }
 
 async function findsKeysAndShowsThemAsText(page) {
@@ -169,11 +239,7 @@ async function showsSlowCommandsWithoutTheirWords(page) {
 // Node 2 gets the commands, so the page of node 1 depends on its report.
 async function showsHitsErrorsAndHotKeysAsText(page) {
   const repeat = (times, ...words) => run("redis-cli", "-p", port(2), "-r", times, ...words);
-  await sees(page, "#hits", "all nodes: 100.0%");
-  await sees(page, "#evictions", /started: 0$/);
-  redis("get", "user:1000");
-  await sees(page, "#local", /this node: .*started: [\d.]+%$/);
-  await sees(page, "#egress", /started: 0\sB$/);
+  await sees(page, "#hits", "now: 100.0%");
   repeat(7, "incrby", "k", "no number");
   await sees(page, "#errors", /started: [1-9]/);
   const keys = ["<script>alert(1)</script>", "report:".repeat(30), "user:1000"];
@@ -202,7 +268,7 @@ async function showsAFourthJoiningAndPausesItsMoves(page) {
   startNode(4);
   await sees(page, "#events", "node-4 is");
   await sees(page, "#members tr", /node-4.*[1-9]\.\d% \u2192 2\d\.\d%/);
-  await sees(page, "#moves", /[1-9][\d,]* of [\d,]+ slots migrated/);
+  await sees(page, "#moves", /[1-9][\d,]* of [\d,]+ slots moved/);
   await press(page, "Pause rebalancing");
   await press(page, "Cancel");
   assert.equal(ask("moves").paused, false);
@@ -211,7 +277,8 @@ async function showsAFourthJoiningAndPausesItsMoves(page) {
   await sees(page, "#moves", "paused");
   await sees(page, "#events", "rebalancing is paused");
   await sees(page, "#verdict", /OK\s*Every key is served\.node-4 is joining/);
-  await photograph(page, "light", "light", 1280);
+  await sees(page, "#rate .mark span", /^node-4 (joining|alive)$/);
+  await fitsAndAgreesWithStatus(page, "join");
 }
 
 async function keepsTheFocusWhileAKilledNodeTurnsDead(page) {
@@ -223,9 +290,20 @@ async function keepsTheFocusWhileAKilledNodeTurnsDead(page) {
   assert.doesNotMatch(row, /\u2192/);
   await sees(page, ":focus[aria-pressed=true]", "node-2");
   await page.keyboard.press("Enter");
-  await photograph(page, "dark", "dark", 1280);
+  await sees(page, "#rate .mark span", "node-3 dead");
+  await fitsAndAgreesWithStatus(page, "crash");
+}
+
+async function fitsSixMembersInEveryLayout(page) {
+  [5, 6].forEach(startNode);
+  await sees(page, "#totals", "Nodes up5 of 6");
   await photograph(page, "middle", "light", 700);
   await photograph(page, "narrow", "light", 320);
+  await photograph(page, "dark", "dark", DESKTOP.width);
+  await fitsAndAgreesWithStatus(page, "six");
+}
+
+async function removesTheDeadMember(page) {
   await press(page, "Remove node-3");
   // The node refuses as long as a slot has no quorum, which a slow failover prolongs.
   await until("the removal is accepted", async () => {
@@ -236,6 +314,21 @@ async function keepsTheFocusWhileAKilledNodeTurnsDead(page) {
   await sees(page, "#events", "node-3 has left");
 }
 
+async function showsALeave(page) {
+  await press(page, "Resume rebalancing");
+  await press(page, "Resume");
+  startProgram(piccolo, "leave", "--admin", address(2, "admin"), "--yes");
+  await sees(page, "#members tr", /node-2.*leaving/);
+  await fitsAndAgreesWithStatus(page, "leave");
+}
+
+async function showsAnOutage(page) {
+  [2, 4, 5, 6].forEach(killNode);
+  await sees(page, "#verdict", "DOWN");
+  await sees(page, "#totals", /Nodes up1 of 5.*unknown/);
+  await fitsAndAgreesWithStatus(page, "outage");
+}
+
 async function saysWhenItsOwnNodeIsGone(page) {
   killNode(1);
   await sees(page, "#verdict", /UNKNOWN\s*This node does not answer/);
@@ -243,7 +336,7 @@ async function saysWhenItsOwnNodeIsGone(page) {
 
 async function photograph(page, name, colorScheme, width) {
   await page.emulateMedia({ colorScheme });
-  await page.setViewportSize({ width, height: 800 });
+  await page.setViewportSize({ ...DESKTOP, width });
   /* global document -- in functions that run in the page */
   await page.evaluate(() => document.activeElement.blur());
   await page.screenshot({ path: `${folder}/page-${name}.png`, fullPage: true });
@@ -257,22 +350,30 @@ const STEPS = [
   showsThreeMembersAndTheirLoad,
   showsNoRateOfANodeWithoutClients,
   keepsColoursWhenAMemberIsAdded,
-  listsTheProblemsOfAHundredMembersFirst,
+  scrollsAHundredMembersWithTheProblemsFirst,
   showsAReplacedMemberWithoutAWarning,
+  showsTheTrafficBetweenZones,
+  worksWithTheRepliesOfAnOlderRelease,
+  saysNothingOfMovesWhileANodeAwaitsSlots,
   findsKeysAndShowsThemAsText,
   showsSlowCommandsWithoutTheirWords,
   showsHitsErrorsAndHotKeysAsText,
   noOtherSiteChangesAnything,
   showsAFourthJoiningAndPausesItsMoves,
   keepsTheFocusWhileAKilledNodeTurnsDead,
+  fitsSixMembersInEveryLayout,
+  removesTheDeadMember,
+  showsALeave,
+  showsAnOutage,
   saysWhenItsOwnNodeIsGone,
 ];
 
 async function main() {
   const browser = await launchChromium();
-  const context = await browser.newContext();
+  const context = await browser.newContext({ viewport: DESKTOP });
   context.setDefaultTimeout(PATIENCE_MILLIS);
   const [page, faults] = [await context.newPage(), []];
+  await watchForContradictions(page, (fault) => faults.push(fault));
   page.on("pageerror", (error) => faults.push(error));
   page.on("request", (sent) => sent.url().startsWith(url(1)) || faults.push(sent.url()));
   for (const step of STEPS) {

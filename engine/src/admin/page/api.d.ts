@@ -1,9 +1,10 @@
 // The JSON of the admin API, as far as the page reads it. Each type is named after the Rust type
-// that is serialized: see engine/admin-api, admin/events.rs and engine/core/src/stats/slowlog.rs.
+// that is serialized: see engine/admin-api, engine/src/admin and engine/core/src/stats/slowlog.rs.
 
 /** The reply at each path under `/v1/`. */
 interface AdminApi {
-  "cluster": ClusterReply;
+  /** A node of an older release adds no overview. */
+  "cluster?overview=true": ClusterReply & { overview?: Overview };
   "cluster/activity": ActivityReply;
   "cluster/events": ClusterEvent[];
   "cluster/health": Verdict;
@@ -20,6 +21,14 @@ interface AdminApi {
 /** The body of an error reply; a proxy may send something else. */
 interface Problem {
   detail?: string;
+}
+
+interface Overview {
+  health: Verdict;
+  members: MemberStatus[];
+  slots: SlotRangeStatus[];
+  slots_served: number;
+  events: ClusterEvent[];
 }
 
 interface ClusterReply {
@@ -39,6 +48,8 @@ interface ClusterReply {
   copies: number;
   moves: MovesReply;
   nodes: NodeHealth[];
+  unreachable?: string[];
+  links_down?: { from: string; to: string }[];
   disk?: DiskStatus;
 }
 
@@ -91,6 +102,7 @@ interface NodeHealth {
   loading: boolean;
   stalled: boolean;
   disk_trouble: DiskState | null;
+  slots_led: number;
   keys: number;
   memory_used_bytes: number;
   /** 0 for no limit. */
@@ -127,6 +139,8 @@ type MemberState =
 interface MemberStatus {
   name: string;
   state: MemberState;
+  joining?: boolean;
+  restarted?: boolean;
   stopping?: boolean;
   retired?: boolean;
   replaced?: boolean;

@@ -85,7 +85,8 @@ function bytes(number) {
 function latency(micros) {
   if (!micros) return "-";
   if (micros >= 1e6) return `${(micros / 1e6).toFixed(1)} s`;
-  return micros < 1000 ? `${micros} \u00b5s` : `${(micros / 1000).toFixed(1)} ms`;
+  if (micros < 1000) return `${micros} \u00b5s`;
+  return `${(micros / 1000).toFixed(micros < 100_000 ? 1 : 0)} ms`;
 }
 
 /** @type {(seconds: number) => string} */

@@ -1,8 +1,8 @@
 // The page's entry point: polls the node's admin API once a second, and handles operator actions.
 
-/* global assignColours, byId, drawActivity, drawDatabases, drawDisk, drawHealth, drawHistory,
-   drawHotKeys, drawLoad, drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio,
-   drawHotSlots, latestOf, prose, show, sum, trafficSeries */
+/* global assignColours, byId, drawDetails, drawEvents, drawHealth, drawLoad, drawLocated,
+   drawMembers, drawMoves, drawVerdict, hitRatio, latestOf, prose, ringPicture, show, SLOTS, sum,
+   surveyOf, trafficSeries */
 
 const ASK_EVERY_MILLIS = 1_000;
 const PATIENCE_MILLIS = 5_000;
@@ -10,7 +10,7 @@ const HISTORY_MILLIS = 300_000;
 
 // The latest replies, the load history, the selected member, and the key that was looked up.
 /** @type {PageState} */
-const page = { seen: null, samples: [], chosen: null, listsAll: false, located: null };
+const page = { seen: null, samples: [], chosen: null, located: null };
 
 class HttpError extends Error {
   /**
@@ -41,33 +41,42 @@ async function ask(path, method = "GET") {
   throw new HttpError(answer.status, await answer.json().catch(() => ({})));
 }
 
-/** @type {() => Promise<Survey>} */
-async function survey() {
-  const [cluster, health, all, present, events, slowlog, activity] = await Promise.all([
-    ask("cluster"),
+// For a load balancer that has chosen a node of an older release.
+/** @type {(cluster: ClusterReply) => Promise<Overview>} */
+async function assembleOverview({ service }) {
+  const [health, members, slots, events] = await Promise.all([
     ask("cluster/health"),
     ask("cluster/members"),
     ask("cluster/slots"),
     ask("cluster/events"),
+  ]);
+  return { health, members, slots, events, slots_served: SLOTS - service.slots_unreadable };
+}
+
+/** @type {() => Promise<Replies>} */
+async function askForAll() {
+  const [cluster, slowlog, activity] = await Promise.all([
+    ask("cluster?overview=true"),
     ask("node/slowlog"),
     ask("cluster/activity"),
   ]);
+  const overview = cluster.overview ?? (await assembleOverview(cluster));
   // The ring is large and rarely changes, so it is fetched only when its digest or a leader
   // differs: the digest does not cover leaders that follow load or health.
-  const hasSameLeaders = JSON.stringify(page.seen?.present) === JSON.stringify(present);
+  const hasSameLeaders = JSON.stringify(page.seen?.present) === JSON.stringify(overview.slots);
   const known = hasSameLeaders ? page.seen?.ring : undefined;
   const ring = known?.digest === cluster.ring_digest ? known : await ask("cluster/ring");
-  const next = ring.ranges.map((range) => ({ ...range, leader: range.owners[0] }));
-  const members = all.filter(({ state }) => state !== "left");
-  return { cluster, health, members, ring, present, next, events, slowlog, activity };
+  return { cluster, overview, ring, slowlog, activity };
 }
 
-/** @type {(seen: Survey) => void} */
-function remember(seen) {
+/** @type {(replies: Replies) => Survey} */
+function remember(replies) {
+  const at = Date.now();
+  const seen = surveyOf(replies, page.seen, at);
   const loads = seen.cluster.nodes.flatMap(({ load }) => load ?? []);
   /** @type {(field: keyof NodeLoad) => number} */
   const worst = (field) => Math.max(0, ...loads.map((load) => load[field]));
-  const [at, rate] = [Date.now(), sum(loads, (load) => load.commands_per_second)];
+  const rate = sum(loads, (load) => load.commands_per_second);
   page.samples = page.samples.filter((sample) => at - sample.at < HISTORY_MILLIS);
   const [p50, p99, counts] = [worst("p50_micros"), worst("p99_micros"), seen.activity.per_second];
   const { evictions, errors } = counts;
@@ -80,22 +89,20 @@ function remember(seen) {
   page.seen = seen;
   assignColours(seen.members.map(({ name }) => name));
   if (!seen.members.some(({ name }) => name === page.chosen)) page.chosen = null;
+  return seen;
 }
 
 function draw() {
   const { seen, samples, chosen, located } = page;
   if (!seen) return;
-  drawLoad(seen, samples);
-  drawActivity(seen.activity, samples);
-  drawHotKeys(seen.activity);
-  drawHotSlots(seen.activity);
-  drawMembers(seen, chosen, page.listsAll);
-  drawRing(seen, chosen, located);
+  const timeline = { samples, events: seen.events };
+  drawLoad(seen, timeline);
+  drawMembers(seen, chosen);
+  show("ring", ringPicture(seen, chosen, located?.slot));
   drawLocated(seen, located);
-  drawMoves(seen.cluster.moves);
-  drawDatabases(seen.cluster);
-  drawDisk(seen.cluster.disk);
-  drawHistory(seen);
+  drawMoves(seen);
+  drawEvents(seen.events);
+  drawDetails(seen, timeline);
 }
 
 /** @type {(message: string) => void} */
@@ -114,18 +121,16 @@ function drawSilence(message) {
 
 async function watch() {
   try {
-    const seen = await survey();
-    remember(seen);
-    drawHealth(seen);
+    drawHealth(remember(await askForAll()));
     draw();
-    byId("cluster").className = "";
+    document.body.className = "";
   } catch (error) {
     if (error instanceof HttpError && error.status === 401) return askForToken();
     drawSilence(error instanceof Error ? error.message : String(error));
-    byId("cluster").className = "stale";
+    document.body.className = "stale";
   }
   byId("verdict").hidden = false;
-  byId("cluster").hidden = !page.seen;
+  byId("cluster").hidden = byId("details").hidden = !page.seen;
   setTimeout(watch, ASK_EVERY_MILLIS);
 }
 
@@ -133,7 +138,8 @@ function askForToken() {
   document.title = "Piccolo";
   show("refusal", sessionStorage.getItem("token") && "This is not the node's token.");
   sessionStorage.removeItem("token");
-  byId("verdict").hidden = byId("cluster").hidden = true;
+  show("totals");
+  byId("verdict").hidden = byId("cluster").hidden = byId("details").hidden = true;
   byId("login").hidden = false;
   byId("token").focus();
 }
@@ -178,11 +184,6 @@ byId("pause").onclick = () => {
     : ["Pause", "Slot migrations pause in the whole cluster, except where keys could be lost."];
   const path = paused ? "cluster/moves/resume" : "cluster/moves/pause";
   confirmChange(`${verb} rebalancing`, consequence, "POST", path);
-};
-
-byId("everyone").onclick = () => {
-  page.listsAll = !page.listsAll;
-  draw();
 };
 
 byId("members").onclick = ({ target }) => {

@@ -12,7 +12,7 @@ interface Elements extends Record<PlainId, HTMLElement> {
 }
 
 type PlainId =
-  | "everyone" | "summary"
+  | "details" | "rebalancing" | "summary"
   | "asked" | "cluster" | "consequence" | "databases" | "disk" | "events" | "failure" | "findings"
   | "latency" | "located" | "members" | "moves" | "no" | "origin" | "pause" | "rate" | "refusal"
   | "slowlog" | "state" | "totals" | "verdict" | "yes" | "errors" | "evictions" | "hits" | "hot"
@@ -28,18 +28,57 @@ type Content = Child | Child[];
 type State = Grade | MemberState | DiskState | "UNKNOWN" | "paused" | "stopping" | "retired";
 
 /** The replies to one round of requests. */
-interface Survey {
+interface Replies {
   activity: ActivityReply;
   cluster: ClusterReply;
-  health: Verdict;
-  members: MemberStatus[];
+  overview: Overview;
   ring: RingReply;
+  slowlog: SlowEntry[];
+}
+
+/** What the panels draw. */
+interface Survey extends Omit<Replies, "overview"> {
+  health: Verdict;
+  members: Member[];
+  /** The number of slots that can be read. */
+  served: number;
+  /** An estimate, since nodes report at different times; null unless every slot is served. */
+  keys: number | null;
   /** The current leaders. */
   present: SlotRangeStatus[];
   /** The intended leaders. */
   next: (RangeStatus & SlotRangeStatus)[];
-  events: ClusterEvent[];
-  slowlog: SlowEntry[];
+  /** Newest first. */
+  events: TimedEvent[];
+}
+
+interface Member extends MemberStatus {
+  /** Its report, if it answers. */
+  node?: NodeHealth;
+  held?: HeldReplicas;
+  /** Its state as `piccolo status` prints it. */
+  word: State;
+  /** Empty if the state says it all. */
+  note: string;
+  isUp: boolean;
+  /** The number of slots that it should lead. */
+  slotsAssigned: number;
+}
+
+interface TimedEvent extends ClusterEvent {
+  /** In Unix milliseconds. */
+  at: number;
+  /** Only in an event about a member. */
+  member?: string;
+  state?: string;
+}
+
+/** What a chart draws: at least one sample, and the events that it marks. */
+interface Timeline {
+  samples: Sample[];
+  events: TimedEvent[];
+  /** The percentage of the chart's width that an event's label needs; absent for no labels. */
+  labelPercent?: number;
 }
 
 type Series = "rate" | "p50" | "p99" | "hits" | "evictions" | "errors" | "local" | "egress";
@@ -56,7 +95,5 @@ interface PageState {
   seen: Survey | null;
   samples: Sample[];
   chosen: string | null;
-  /** Whether a large cluster lists all its members. */
-  listsAll: boolean;
   located: Located | null;
 }
