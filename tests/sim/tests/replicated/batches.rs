@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use piccolo_core::node::Persistence;
 use piccolo_schema::key_slot::slot_of;
-use piccolo_sim::client::Expected;
-use piccolo_sim::reply::{Value, line};
-use piccolo_sim::world::{World, start_all};
-use piccolo_wal::SyncPolicy;
+use piccolo_sim::reply::Value;
+use piccolo_sim::world::World;
 
 use crate::SECOND;
 use crate::fixture::Fixture;

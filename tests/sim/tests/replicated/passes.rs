@@ -9,15 +9,13 @@ mod slow_scripts;
 
 use std::time::Duration;
 
-use piccolo_core::node::Persistence;
 use piccolo_core::simulation::NoOffers;
 use piccolo_core::stats::transactions::TransactionGauges;
 use piccolo_schema::locator::LocatorRequest;
 use piccolo_schema::release::Release;
 use piccolo_sim::client::Expected;
 use piccolo_sim::reply::Value;
-use piccolo_sim::world::{World, start_all};
-use piccolo_wal::SyncPolicy;
+use piccolo_sim::world::World;
 
 use crate::SECOND;
 use crate::fixture::Fixture;

@@ -5,14 +5,12 @@ mod many_slots;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_core::node::Persistence;
 use piccolo_schema::limits::OFFERED_BYTES_MIN;
 use piccolo_schema::locator::LocatorRequest;
 use piccolo_sim::client::Expected;
 use piccolo_sim::for_seeds;
-use piccolo_sim::reply::{Value, line};
-use piccolo_sim::world::{World, start_all};
-use piccolo_wal::SyncPolicy;
+use piccolo_sim::reply::Value;
+use piccolo_sim::world::World;
 
 use crate::SECOND;
 use crate::fixture::Fixture;

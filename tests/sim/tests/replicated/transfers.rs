@@ -7,9 +7,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use piccolo_schema::features::RELEASE_0_5;
-use piccolo_sim::client::Expected;
-use piccolo_sim::reply::{Value, line};
-use piccolo_sim::world::{World, start_all};
+use piccolo_sim::reply::Value;
+use piccolo_sim::world::World;
 
 use crate::SECOND;
 use crate::fixture::Fixture;

@@ -7,9 +7,8 @@ use piccolo_schema::arena::Arena;
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::{self, Item};
-use piccolo_sim::client::Expected;
-use piccolo_sim::reply::{Value, line};
-use piccolo_sim::world::{World, start_all};
+use piccolo_sim::reply::Value;
+use piccolo_sim::world::World;
 
 use crate::SECOND;
 use crate::fixture::Fixture;
