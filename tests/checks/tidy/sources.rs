@@ -35,7 +35,7 @@ pub(crate) fn root() -> PathBuf {
 /// Every tracked file that is text and still exists.
 pub(crate) fn tracked_files() -> Vec<TrackedFile> {
     let paths = git_files().unwrap_or_else(|| files_under(&root()));
-    let binary = ["png", "svg", "lock", "bin", "gz", "rdb"];
+    let binary = ["gif", "png", "svg", "lock", "bin", "gz", "rdb"];
     let files: Vec<TrackedFile> = paths
         .into_iter()
         .map(|path| TrackedFile { path })
