@@ -73,6 +73,11 @@ impl Narrator {
         self.change.as_ref().is_some_and(|change| !change.was_reported_overdue)
     }
 
+    /// The state of that member in the last observation.
+    pub(super) fn last_state(&self, name: &str) -> Option<MemberState> {
+        self.last.members.get(name).copied()
+    }
+
     pub(super) fn observe(&mut self, now: Duration, mut seen: Observation) -> Vec<News> {
         let is_new = |(name, state): &(&String, &MemberState)| {
             self.last.members.get(*name).map_or(!state.has_gone(), |before| before != *state)

@@ -4,6 +4,8 @@
 //! port. So a cut needs neither root nor any code in a node. The proxy knows the sender of a
 //! datagram by its address, and the sender of a link by the node id in the link's hello.
 
+mod opening;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -11,25 +13,27 @@ use std::net::{self, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use piccolo_schema::arena::Arena;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::DATAGRAM_BYTES_MAX;
-use piccolo_schema::link::Item;
-use piccolo_schema::{framing, link};
 use rustix::net::{Shutdown, shutdown};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use self::opening::{Caller, Opening, relay_marker};
 use super::cuts::Cuts;
 use super::ports::{Ports, loopback_address};
+use super::stopwatch::Stopwatch;
 
 /// How much is read from a link at once, and how much may precede the end of its hello.
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// How often a link that is cut checks whether the cut has ended.
 const HEAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// When a node's kernel would give up on unacknowledged bytes (its `TCP_USER_TIMEOUT`).
+const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of gossip addresses. Datagrams from further addresses are dropped.
 const ADDRESSES_MAX: usize = 256;
@@ -64,7 +68,7 @@ struct Routes {
 #[derive(Clone)]
 struct Ends {
     shared: Shared,
-    from: NodeId,
+    caller: Caller,
     to_index: usize,
 }
 
@@ -159,7 +163,11 @@ impl Routes {
 impl Ends {
     fn is_cut(&self) -> bool {
         let routes = self.shared.lock();
-        routes.cuts.separates(routes.index_by_id.get(&self.from).copied(), Some(self.to_index))
+        let from_index = match self.caller {
+            Caller::Origin(id) => routes.index_by_id.get(&id).copied(),
+            Caller::Relay(index) => Some(index),
+        };
+        routes.cuts.separates(from_index, Some(self.to_index))
     }
 }
 
@@ -181,13 +189,13 @@ async fn connect(
     node: SocketAddr,
 ) -> io::Result<()> {
     let mut received = Vec::new();
-    let from = loop {
+    let opening = loop {
         read_more(&caller, &mut received).await?;
-        if let Some(id) = sender_of(&received) {
-            break id;
+        if let Some(opening) = Opening::read(&received) {
+            break opening;
         }
     };
-    let ends = Ends { shared, from, to_index };
+    let ends = Ends { shared, caller: opening.caller, to_index };
     while ends.is_cut() {
         // The read fails when the caller gives up.
         timeout(HEAL_POLL_INTERVAL, read_more(&caller, &mut received)).await.unwrap_or(Ok(()))?;
@@ -196,25 +204,28 @@ async fn connect(
     caller.set_nodelay(true)?;
     callee.set_nodelay(true)?;
     write_all(&callee, &received).await?;
-    tokio::spawn(copy(ends.clone(), Arc::clone(&callee), Arc::clone(&caller)));
-    tokio::spawn(copy(ends, caller, callee));
+    let marker = if opening.asks_for_relay { relay_marker(to_index) } else { Vec::new() };
+    tokio::spawn(copy(ends.clone(), Arc::clone(&callee), Arc::clone(&caller), Vec::new()));
+    tokio::spawn(copy(ends, caller, callee, marker));
     Ok(())
 }
 
-/// Copies one direction of a link. A link that has lost bytes stays silent until the cut ends, and
-/// is closed only then: across a partition, not even a reset arrives.
-async fn copy(ends: Ends, from: Arc<TcpStream>, to: Arc<TcpStream>) {
-    let mut buffer = Vec::new();
+/// Copies one direction of a link, with `buffer` in front of the first bytes. After a cut has
+/// dropped bytes, their sender times out, and the receiver notices nothing until the cut ends.
+async fn copy(ends: Ends, from: Arc<TcpStream>, to: Arc<TcpStream>, mut buffer: Vec<u8>) {
     let closed = loop {
-        buffer.clear();
         match read_more(&from, &mut buffer).await {
             _ if ends.is_cut() => break Shutdown::Both,
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => break Shutdown::Write,
-            Ok(()) if write_all(&to, &buffer).await.is_ok() => {}
+            Ok(()) if write_all(&to, &buffer).await.is_ok() => buffer.clear(),
             _ => break Shutdown::Both,
         }
     };
+    let mut unacknowledged_since = Some(Stopwatch::start());
     while ends.is_cut() {
+        if unacknowledged_since.take_if(|since| since.elapsed() >= SEND_TIMEOUT).is_some() {
+            shutdown(&*from, Shutdown::Write).unwrap_or_default();
+        }
         sleep(HEAL_POLL_INTERVAL).await;
     }
     shutdown(&*to, closed).unwrap_or_default();
@@ -253,48 +264,4 @@ async fn write_all(stream: &TcpStream, mut bytes: &[u8]) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// The node that has opened a link; `None` until its hello, which follows some padding. Bytes that
-/// are no frames are from no node, and are forwarded so that the receiver can refuse them.
-fn sender_of(mut received: &[u8]) -> Option<NodeId> {
-    let mut sender = None;
-    while sender.is_none() {
-        let Ok(bytes) = framing::frame_bytes(received) else { return Some(NodeId::NONE) };
-        let (frame, rest) = received.split_at_checked(bytes?)?;
-        received = rest;
-        drop(link::read(frame, &mut Arena::default(), |item| {
-            if let Item::Hello(hello) = item {
-                sender = Some(hello.from);
-            }
-        }));
-    }
-    sender
-}
-
-#[cfg(test)]
-mod tests {
-    use piccolo_schema::ids::ClusterId;
-
-    use super::*;
-
-    #[test]
-    fn the_sender_is_known_once_the_hello_is_complete() {
-        let hello = link::Hello {
-            cluster: ClusterId(1),
-            from: NodeId(2),
-            to: NodeId(3),
-            shard: 0,
-            bulk: false,
-            protocol: (1, 1),
-            features: 0,
-            nonce: 0,
-        };
-        let mut bytes = Vec::new();
-        link::write_padding(64, &mut bytes);
-        link::write_hello(&hello, &mut bytes);
-        assert_eq!((0..bytes.len()).find_map(|end| sender_of(&bytes[..end])), None);
-        assert_eq!(sender_of(&bytes), Some(NodeId(2)));
-        assert_eq!(sender_of(b"GET / HTTP/1.1"), Some(NodeId::NONE));
-    }
 }

@@ -36,10 +36,8 @@ impl Tally {
 
     fn describe(&self) -> String {
         let kinds = self.errors.iter().map(|(kind, count)| format!("{count} {kind}"));
-        let errors = match self.errors.values().sum::<usize>() {
-            0 => "none failed".to_owned(),
-            count => format!("{count} failed ({})", kinds.collect::<Vec<_>>().join(", ")),
-        };
+        let errors = kinds.reduce(|all, kind| format!("{all}, {kind}"));
+        let errors = errors.as_deref().unwrap_or("no errors");
         let wait = match self.longest_wait.as_micros().div_ceil(1000) {
             millis @ 0..1000 => format!("{millis} ms"),
             _ => format!("{:.1} s", self.longest_wait.as_secs_f64()),
@@ -86,11 +84,11 @@ mod tests {
         let writes = Writes { acknowledged: 9, lost: 1, keys_read_back: 4, keys_unreadable: 0 };
         assert_eq!(
             report(&tallies, &writes),
-            "Clients: 2 requests, none failed, longest wait 4 ms\n\
+            "Clients: 2 requests, no errors, longest wait 4 ms\n\
              Acknowledged writes lost: 1 of 9 (4 keys read back)"
         );
         tallies.get_mut(&1).unwrap().record(Duration::from_secs(5), Some("CLUSTERDOWN"));
-        let line = "Clients of node-2: 2 requests, 1 failed (1 CLUSTERDOWN), longest wait 5.0 s";
+        let line = "Clients of node-2: 2 requests, 1 CLUSTERDOWN, longest wait 5.0 s";
         assert_eq!(report(&tallies, &writes).lines().nth(1), Some(line));
     }
 

@@ -43,6 +43,12 @@ impl Supervisor<'_> {
 
     /// Prints the news. `views` are the replies of the reachable nodes, if all of them answer.
     pub(super) fn narrate(&mut self, members: &[MemberStatus], views: Option<&[ClusterReply]>) {
+        // `piccolo leave --cancel` makes a leaving member alive again.
+        for member in members.iter().filter(|member| member.state == MemberState::Alive) {
+            if self.narrator.last_state(&member.name) == Some(MemberState::Leaving) {
+                self.leaving.retain(|index| node::name(*index) != member.name);
+            }
+        }
         let seen = self.observation(members, views);
         for news in self.narrator.observe(self.clock.elapsed(), seen) {
             match news {
