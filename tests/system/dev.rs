@@ -4,6 +4,8 @@
 // These tests find processes and sockets in `/proc`.
 #![cfg(target_os = "linux")]
 
+mod laboratory;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
