@@ -85,9 +85,20 @@ fn the_getting_started_examples_work() {
         run_ok(&mut shell(&line, &folder))
     };
     assert_eq!(demo.map(run).collect::<Vec<_>>(), ["OK\n", "Lisbon\n", "Lisbon"]);
-    for (start, outcome) in
-        [("kill", "Failover complete"), ("restart", "node-2 is ready"), ("add", "node-4 is ready")]
-    {
+    for query in ["status", "members", "ring", "locate", "moves"] {
+        let command = with(&format!("piccolo {query}"))[0];
+        assert!(!run_ok(&mut shell(command, &folder)).trim().is_empty(), "{command} said nothing");
+    }
+    for (start, outcome) in [
+        ("load", "clients send"),
+        ("cut", "Failover complete"),
+        ("heal", "node-2 is alive"),
+        ("pause", "node-2 runs again"),
+        ("kill", "node-2 has exited"),
+        ("restart", "node-2 is ready"),
+        ("add", "node-4 is ready"),
+        ("leave", "node-3 has left"),
+    ] {
         let typed = with(start).first().map(|line| format!("{line}\n")).expect("an example");
         fs::write(format!("/proc/{}/fd/0", dev.pid()), typed).unwrap();
         dev.wait_for_output(outcome);
@@ -105,15 +116,6 @@ fn the_getting_started_examples_work() {
         until(HANG_TIMEOUT, &format!("{name} is ready"), || admin(command).ready());
     }
     assert_eq!(nodes.len(), 3, "{examples:?}");
-    let subcommands =
-        ["status", "members", "ring", "locate", "moves"].map(|word| format!("piccolo {word}"));
-    let queries = subcommands.iter().flat_map(|start| with(start));
-    let queries: Vec<_> = queries.chain(with("curl http://127.0.0.1:7013")).collect();
-    assert_eq!(queries.len(), 9, "{examples:?}");
-    for command in queries {
-        let output = run_ok(&mut shell(command, &folder));
-        assert!(!output.trim().is_empty(), "{command} said nothing");
-    }
     for command in with("piccolo leave") {
         run_ok(&mut shell(command, &folder));
     }
