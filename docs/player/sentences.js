@@ -14,6 +14,12 @@ const count = (letters, node) => letters.split(node).length - 1;
 /** The form of a verb that fits one node or several. @param {string} who @param {string} verb */
 const does = (who, verb) => `${who} ${verb}${who.includes(" and ") ? "" : "s"}`;
 
+/** A node that restarts without a disk is a new member with the old name. */
+function listVoters(/** @type {string} */ voters) {
+  return list([...new Set(voters.split(","))].map((it) =>
+    count(voters, it) > 1 ? `the old ${it}, the new ${it}` : it));
+}
+
 /** @typedef {[RegExp, (sending: Sending, ...groups: string[]) => string]} Pattern */
 
 /** @type {Pattern[]} */
@@ -36,7 +42,7 @@ const REPLICATION = [
     `${it.from} tells ${it.to} that ${learners} is now a learner. A learner receives the slot's
     data, but does not count toward a majority.`],
   [/^Append \S+ voters=(\S+)$/, (it, voters) =>
-    `${it.from} tells ${it.to} that the replicas with a vote are now ${list(voters.split(","))}.
+    `${it.from} tells ${it.to} that the replicas with a vote are now ${listVoters(voters)}.
     Only one voter changes at a time, so an old and a new majority always share a node.`],
   [/^Append \S+ \(no-op\)$/, (it) =>
     `The new leader ${it.from} sends ${it.to} an empty change, to commit all earlier changes.`],
@@ -138,6 +144,10 @@ function replySentence({ from, key, slot, asked }, text) {
     return `${from} answers UNKNOWN: the write may or may not have happened. ${from} cannot tell
       whether the write was lost or only its confirmation.`;
   }
+  if (text === "(connection closed)") {
+    return `The connection to ${from} closes without a reply, so the client cannot tell whether its
+      command was executed.`;
+  }
   if (text.startsWith("(error) CLUSTERDOWN")) {
     const cause = lacksLease
       ? `Without a lease, ${from} cannot rule out that another leader has accepted a newer value.`
@@ -187,7 +197,9 @@ function startSentence(state) {
 /** @param {string} view what the scenario prints @param {State} state */
 function printSentence(view, state) {
   if (view === "ring") {
-    const shares = Object.keys(state.held).map((it) => `${it} ${count(state.primaries, it)}`);
+    const nodes = Object.keys(state.nodes)
+      .filter((it) => it in state.held || state.primaries.includes(it));
+    const shares = nodes.map((it) => `${it} ${count(state.primaries, it)}`);
     return `The ring gives each node this many slots to lead: ${shares.join(", ")}.`;
   }
   if (view !== "owners") return `The tables show the ${view}.`;
@@ -299,7 +311,7 @@ function leaseChanges(before, after) {
 function ringChanges(before, after) {
   const moves = [...after.primaries]
     .map((node, slot) => [before.primaries[slot], node])
-    .filter(([from, to]) => from !== to && from !== "-" && to !== "-");
+    .filter(([from, to]) => from !== to);
   if (moves.length === 0) return [];
   const among = moves.filter(([from, to]) =>
     after.primaries.includes(from) && before.primaries.includes(to));

@@ -98,6 +98,7 @@ class StepList {
   onState(micros, change, isLastMove) {
     const before = this.moments.at(-1)?.state;
     const state = /** @type {State} */ ({ ...before, ...change });
+    if (before && hasPartialRing(before, state)) state.primaries = before.primaries;
     this.moments.push({ micros, state });
     if (!before) return this.add(micros, startSentence(state));
     if (this.steps.length === 1 && micros === 0 && before.keys.length === 0) {
@@ -114,7 +115,7 @@ class StepList {
   /** @param {number} micros @param {State} before @param {boolean} isLastMove */
   followRebalancing(micros, before, isLastMove) {
     const { primaries, leaders, held } = this.state;
-    if (primaries !== before.primaries && !(primaries + before.primaries).includes("-")) {
+    if (primaries !== before.primaries) {
       this.unbalanced ??= before;
     } else if (this.unbalanced && !this.isMoving && held !== before.held) {
       this.add(micros, "Many slots are now being copied to their new owners, and stay in use.");
@@ -125,6 +126,17 @@ class StepList {
       [this.unbalanced, this.isMoving] = [undefined, false];
     }
   }
+}
+
+/**
+ * A trace has the ring of the first running node. After a restart, that ring lacks members for a
+ * moment, although no member has left.
+ * @param {State} before @param {State} after
+ */
+function hasPartialRing(before, { primaries, views }) {
+  const members = Object.entries(Object.values(views)[0] ?? {});
+  return primaries.includes("-") || members.some(([name, { state }]) =>
+    state === "joining" && before.primaries.includes(name) && !primaries.includes(name));
 }
 
 /** Whether these are equal messages from one node or to one node. @param {Message[]} messages */

@@ -18,7 +18,7 @@ const SCREENS = { wide: { width: 1280, height: 800 }, phone: { width: 360, heigh
 const TURNING_POINTS = {
   "04-ring": [/gives 69 of the 256 slots/, /gives 19\d of the 256 slots/],
   "05-gossip": [/C is alive with incarnation 2/, /suspicion against it stayed/],
-  "06-replication": [/answers UNKNOWN/, /acknowledged write is lost/],
+  "06-replication": [/answers UNKNOWN/, /An acknowledged write is lost/],
   "07-leases": [/Without a lease, A cannot rule out/, /"old", although it has no lease/],
   "07-permits": [/C reaches no leader/, /stale read/],
   "08-wal": [/A answers GET x with "1"/, /A answers GET x with \(nil\)/],
@@ -116,6 +116,32 @@ async function checkOwnTrace(page) {
   assert(steps.some((step) => step.sentence === "A client sends SET x <i>1</i> to B."));
 }
 
+/** Situations that no story has. The events are shortened from traces of the simulator. */
+async function checkOwnSentences(page) {
+  const view = (states) =>
+    Object.fromEntries(states.map((state, at) => ["AB"[at], { state, incarnation: 1 }]));
+  const [alive, node] = [view(["alive", "alive"]), { runs: true, starts: 1 }];
+  const sentences = (...later) => {
+    const state = {
+      nodes: { A: node, B: node }, cuts: [], views: { A: alive, B: alive }, keys: [],
+      primaries: "AABB", leaders: "AABB", held: { A: 4, B: 4 },
+    };
+    const events = [{ line: { number: 1, text: "start 2" } }, { state }, ...later]
+      .map((event) => ({ micros: 0, ...event }));
+    const play = (trace) => globalThis.stepsOf(trace, {}).map((step) => step.sentence).join(" ");
+    return page.evaluate(play, { events });
+  };
+  const ring = (primaries, ...states) => ({ state: { primaries, views: { A: view(states) } } });
+  const message = (to, text) => ({ message: { from: "A", to, text, blocked: false } });
+  const restart = [ring("----", "joining"), ring("BBBB", "joining", "alive")];
+  assert.doesNotMatch(await sentences(...restart, ring("AABB", "alive", "alive")), /ring/);
+  assert.match(await sentences(ring("BBBB", "leaving", "alive")), /gives 2 of the 4 slots/);
+  const print = { line: { number: 2, text: "print ring" } };
+  assert.match(await sentences({ state: { held: { A: 4 } } }, print), /A 2, B 2/);
+  assert.match(await sentences(message("B", "Append 2.4 voters=A,B,B")), /the old B, the new B/);
+  assert.match(await sentences(message("client", "(connection closed)")), /without a reply/);
+}
+
 async function main(screenshots) {
   assert(folderBytes(FOLDER) < BYTES_MAX, `docs/player has ${folderBytes(FOLDER)} bytes`);
   const browser = await launchChromium();
@@ -138,6 +164,7 @@ async function main(screenshots) {
     }
     await checkControls(page);
     await checkOwnTrace(page);
+    await checkOwnSentences(page);
     assert.deepEqual(problems, []);
   } finally {
     await browser.close();
