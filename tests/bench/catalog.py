@@ -117,7 +117,7 @@ BENCHMARKS = {
         "CPU and latency of MULTI across slots", python("bench.transactions"), (NODE, REDIS_SERVER)
     ),
     "deployed": Benchmark(
-        "rates, local reads, job queues and overload with 1 ms between hosts; needs root",
+        "rates, failover, local reads, job queues and overload with 1 ms between hosts; needs root",
         python("bench.deployed", "--exit-zero"),
         (NODE, REDIS_SERVER, "cc", "ip"),
     ),
@@ -141,9 +141,9 @@ BENCHMARKS = {
         "duration and cost of rebalancing under load", python("bench.moves"), (NODE, LOADGEN)
     ),
     "busy-moves": Benchmark(
-        "what a join and a leave cost the clients of a busy cluster",
+        "what a join costs the clients of a busy cluster, beside Valkey Cluster",
         python("bench.busy_moves"),
-        (NODE, LOADGEN),
+        (NODE, LOADGEN, REDIS_SERVER, "redis-cli"),
     ),
     "idle-nodes": Benchmark(
         "cost of an idle node among 3 to 100, beside Valkey Cluster",

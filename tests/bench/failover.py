@@ -11,7 +11,7 @@ import statistics
 import threading
 import time
 
-from tests.bench import databases, samples
+from tests.bench import databases
 from tests.harness import goals
 from tests.harness.nodes import cluster, settle
 from tests.harness.project import PICCOLO
@@ -76,8 +76,6 @@ def main():
         gaps = [kill_leader(nodes) for _ in range(args.kills)]
         if int(databases.connect(nodes[0]).call("DBSIZE")) != len(batches) * BATCH:
             raise SystemExit("keys are missing")
-    for seconds in gaps:
-        samples.record("leader of a busy single-slot database", "piccolo", seconds=seconds)
     print(f"{args.kills} kills, no key missing: median {statistics.median(gaps):.2f} s")
     goals.at_most("seconds without writes, the longest", max(gaps), SECONDS_MAX)
 

@@ -24,6 +24,7 @@ def measure(args: argparse.Namespace, server: Server) -> dict[str, dict[str, flo
     """Microseconds by command and percentile."""
     command = [str(LOADGEN), "run", f"127.0.0.1:{server.port}", f"--keys={args.keys}"]
     command += [f"--rate={args.rate}", f"--duration={args.seconds}s", "--warmup=200ms"]
+    command.append("--no-events")
     report = json.loads(subprocess.check_output([*command, "--ratio=get=1,set=1", "--format=json"]))
     return {
         one["operation"].upper(): {name: one["latency_us"][name] for name in PERCENTILES}

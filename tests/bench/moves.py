@@ -57,7 +57,7 @@ def load(options, node, seconds):
     """Starts loadgen against this node, at a fixed rate."""
     words = [LOADGEN, "run", f"resp://127.0.0.1:{node.port}", "--keys", str(options.keys)]
     words += ["--rate", str(options.rate), "--duration", f"{seconds}s", "--format", "json"]
-    words += ["-c", "20", "--ratio", "get=1,set=1"]
+    words += ["-c", "20", "--ratio", "get=1,set=1", "--no-events"]
     return subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
 
 
@@ -105,7 +105,7 @@ def change(options, name, nodes, begin, done, idle):
     if newcomer:
         # Only for a join: the counters of a node that leaves are lost with it.
         figures["cpu_us"] = cost / (moved * options.keys / SLOTS) * 1e6
-        figures["over_minimum"] = moved / (SLOTS * options.replicas / 4)
+        figures["over_minimum"] = moved / newcomer.metrics()["piccolo_slots_held"]
     row(name, **figures, stolen_ms=1000 * (stolen_s() - stolen))
 
 

@@ -10,7 +10,6 @@ that are spread over all nodes.
 import argparse
 import time
 
-from tests.bench import samples
 from tests.harness import goals
 from tests.harness.nodes import cluster
 from tests.harness.project import PICCOLO
@@ -78,7 +77,6 @@ def main():
             if count in CORE_PERCENT_MAX:
                 goals.at_most("% of a core", percent, CORE_PERCENT_MAX[count])
             seconds = failover(nodes)
-            samples.record(f"one of {count} idle nodes", "piccolo", seconds=seconds)
             goals.at_most("seconds from a crash to writes", seconds, FAILOVER_SECONDS_MAX)
 
 

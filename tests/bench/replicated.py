@@ -62,6 +62,8 @@ class Subject:
     def cpu_us(self, calls: int, *flags: str) -> float:
         scheme = "resp+cluster" if self.has_cluster_client else "resp"
         command = [str(LOADGEN), "run", f"{scheme}://127.0.0.1:{self.port}", *flags]
+        # Otherwise the servers would also spend CPU time on listing their members.
+        command.append("--no-events")
         before = cpu_s(self.servers)
         output = subprocess.check_output([*command, f"--requests={calls}", "--format=json"])
         seconds = cpu_s(self.servers) - before

@@ -236,18 +236,24 @@ def redis_server(*flags: str, program: Word = REDIS_SERVER) -> Iterator[Redis]:
 
 
 @contextlib.contextmanager
+def redis_cluster_node(program: Word = REDIS_SERVER) -> Iterator[Redis]:
+    """A server that can join a Redis Cluster."""
+    flags = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0", "--databases", "1"]
+    with (
+        reserved_ports(1) as [bus_port],
+        redis_server(*flags, "--cluster-port", str(bus_port), program=program) as server,
+    ):
+        yield server
+
+
+@contextlib.contextmanager
 def redis_cluster(
     primaries: int, replicas_each: int, program: Word = REDIS_SERVER
 ) -> Iterator[list[Redis]]:
     """A Redis Cluster whose replicas are all in sync. The primaries come first."""
     with contextlib.ExitStack() as stack:
-        flags = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0", "--databases", "1"]
-        servers = [
-            stack.enter_context(
-                redis_server(*flags, "--cluster-port", str(bus_port), program=program)
-            )
-            for bus_port in stack.enter_context(reserved_ports(primaries * (1 + replicas_each)))
-        ]
+        count = primaries * (1 + replicas_each)
+        servers = [stack.enter_context(redis_cluster_node(program)) for _ in range(count)]
         create = ["redis-cli", "--cluster", "create", *(f"127.0.0.1:{it.port}" for it in servers)]
         create += ["--cluster-replicas", str(replicas_each), "--cluster-yes"]
         subprocess.run(create, check=True, capture_output=True, timeout=READY_SECONDS_MAX)

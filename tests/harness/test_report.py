@@ -1,17 +1,29 @@
 """The rendering of docs/reference/performance.md and of the README's table."""
 
+import itertools
 import shlex
 from pathlib import Path
 
 import pytest
 
 from tests.bench import samples
+from tests.bench.busy_moves import JOIN
 from tests.bench.catalog import BENCHMARKS
-from tests.bench.report import pages
+from tests.bench.deployed.cells import PLACEMENTS, ROWS, SPREAD
+from tests.bench.deployed.results import (
+    CRASH,
+    DEFAULT_TIMEOUT,
+    FAULTS,
+    PARTITION,
+    PICCOLO,
+    SHORT_TIMEOUT,
+    fault_row,
+)
+from tests.bench.report import headline, pages
 from tests.bench.report.cli import TEMPLATE
 from tests.bench.report.results import Result, SavedResults, Setup
 from tests.bench.report.sections import CPU, SECTIONS
-from tests.bench.report.tables import Table
+from tests.bench.report.tables import RenderError, Table
 from tests.bench.samples import Sample
 from tests.harness.project import ROOT
 
@@ -75,7 +87,7 @@ def test_an_update_names_its_build_and_keeps_the_other_sections() -> None:
     [changed] = set(new.split("\n## ")) - set(old.split("\n## "))
     assert all(fact in changed for fact in ("REST", "| GET | 3.00 |", "2026-05-06"))
     assert pages.updated_performance(template, new, {}) == new
-    with pytest.raises(pages.RenderError, match=r"have changed: rest$"):
+    with pytest.raises(RenderError, match=r"have changed: rest$"):
         pages.updated_performance(template, new.replace("run rest --", "run rest -- --other"), {})
 
 
@@ -83,37 +95,93 @@ def test_every_section_runs_a_listed_benchmark() -> None:
     assert all(run.benchmark in BENCHMARKS for one in SECTIONS.values() for run in one.runs)
 
 
+def headline_run(*changes: tuple[str, str, dict[str, float]]) -> dict[str, Result]:
+    """Every figure of the README is 1, except those of these workloads and servers."""
+    workloads = [row.title for row in ROWS.values()]
+    workloads += [JOIN, "SET, pipeline 16", "3 nodes, SET, pipeline 1", "216 bytes"]
+    servers = ("piccolo", "redis", "Valkey", "cluster port", *PLACEMENTS.values())
+    faults = itertools.product((CRASH, PARTITION), (PICCOLO, SHORT_TIMEOUT, DEFAULT_TIMEOUT))
+    names = [*itertools.product(workloads, servers), *((fault_row(*it), FAULTS) for it in faults)]
+    figures = ("cpu_us", "round_trips", "resident_bytes", "seconds", "max_ms", "per_second")
+    usual = {"lost": 0.0, "errors": 0.0, "forwarded_seconds": 3.0} | dict.fromkeys(figures, 1.0)
+    changed = {(workload, server) for workload, server, _ in changes}
+    measured = result()
+    measured["samples"] = [
+        Sample(workload=workload, server=server, figures=usual | own)
+        for workload, server, own in (*changes, *((*it, {}) for it in names if it not in changed))
+    ]
+    return dict.fromkeys(headline.SECTIONS, measured)
+
+
+def verdicts(*changes: tuple[str, str, dict[str, float]]) -> list[str]:
+    """The rows that are not even."""
+    rows = headline.table(headline_run(*changes)).splitlines()[2:]
+    return [row for row in rows if not row.endswith("| even |")]
+
+
+def test_the_readme_puts_the_largest_lead_first_and_calls_a_small_difference_even() -> None:
+    assert verdicts(
+        ("SET, pipeline 16", "redis", {"cpu_us": 1.5}),
+        ("216 bytes", "redis", {"resident_bytes": 1.05}),
+        ("3 nodes, SET, pipeline 1", "cluster port", {"cpu_us": 1.05}),
+        (ROWS["set"].title, SPREAD, {"round_trips": 2.8}),
+        (JOIN, "redis", {"max_ms": 4}),
+    ) == [
+        "| longest request while a node joins, at 0 requests/s"
+        " | 1 ms, 0 errors | 4 ms, 0 errors | Piccolo |",
+        "| CPU time of a SET, one node, pipelines of 16 | 1.0 us | 1.5 us | Piccolo |",
+        "| round trips of a SET | 1.0 to 2.8 | 1.0 | Valkey |",
+    ]
+
+
+def test_valkeys_default_timeout_does_not_decide_who_fails_over_sooner() -> None:
+    assert not verdicts((fault_row(CRASH, DEFAULT_TIMEOUT), FAULTS, {"seconds": 20}))
+
+
+def test_a_loss_in_a_minority_of_the_crashes_counts() -> None:
+    row = fault_row(CRASH, SHORT_TIMEOUT)
+    [verdict] = verdicts(*((row, FAULTS, {"lost": lost}) for lost in (0, 0, 1)))
+    assert verdict.endswith("| 0 | 0.3 | Piccolo |")
+
+
+def test_a_join_needs_a_larger_difference_than_other_rows() -> None:
+    assert not verdicts((JOIN, "redis", {"max_ms": 1.4}))
+
+
+def test_errors_in_a_join_outweigh_its_longest_request() -> None:
+    [verdict] = verdicts((JOIN, "piccolo", {"errors": 2}), (JOIN, "redis", {"max_ms": 9}))
+    assert verdict.endswith("| 1 ms, 2 errors | 9 ms, 0 errors | Valkey |")
+
+
 def test_the_readme_changes_only_between_its_markers() -> None:
     old = (ROOT / "README.md").read_text()
-    times = {"GET": (1, 1.7, 1.8, 1, 1.2), "SET": (2, 2.7, 3, 4, 2.1)}
-    deployed = result()
-    deployed["samples"] = [
-        Sample(workload=workload, server=server, figures={"round_trips": value})
-        for workload, values in times.items()
-        for server, value in zip((*pages.HEADLINE_COLUMNS, "Valkey", "Redis"), values, strict=True)
-    ]
-    new = pages.readme(old, deployed)
-    assert "| GET | 1.0 | **1.7** | **1.8** | 1.0 |\n| SET | 2.0 | **2.7** | **3.0** | 2.1 |" in new
+    new = pages.readme(old, headline_run())
+    assert headline.table(headline_run()) in new
     assert new.split(pages.BEGIN)[0] == old.split(pages.BEGIN)[0]
     assert new.split(pages.END)[1] == old.split(pages.END)[1]
-    assert pages.readme(new, deployed) == new
+    assert pages.readme(new, headline_run()) == new
 
 
 def test_a_readme_without_markers_is_refused() -> None:
-    with pytest.raises(pages.RenderError, match="needs the lines"):
-        pages.readme("# Piccolo\n", result())
+    with pytest.raises(RenderError, match="needs the lines"):
+        pages.readme("# Piccolo\n", headline_run())
+
+
+def test_a_readme_that_would_lack_a_figure_is_refused() -> None:
+    with pytest.raises(RenderError, match="needs resident_bytes of 216 bytes"):
+        headline.table(headline_run() | {"memory": result()})
 
 
 def test_a_run_that_lacks_a_section_is_refused() -> None:
     results = whole_run()
     del results["rest"]
-    with pytest.raises(pages.RenderError, match=r"without results: rest$"):
+    with pytest.raises(RenderError, match=r"without results: rest$"):
         pages.performance("", results)
 
 
 def test_sections_of_different_builds_are_refused() -> None:
     results = whole_run() | {"rest": result(began="2026-01-01T03:00", build="b")}
-    with pytest.raises(pages.RenderError, match=r"another build or machine: rest$"):
+    with pytest.raises(RenderError, match=r"another build or machine: rest$"):
         pages.performance("", results)
 
 

@@ -4,6 +4,7 @@
   workloads    rates and latencies beside one Valkey, and beside Valkey with replicas and WAIT 1
   queues       job queues in database 0 beside database 16; needs `tests/setup --full`
   overload     transactions on one hot key from 16 and from 400 clients
+  faults       failover time and lost writes in a crash and a partition, beside Valkey Cluster
   local-reads  95 % reads in three zones, with the setting on and off; always 3 and 6 nodes
 
 Exits with 1 if a figure misses its floor. The floors assume the default options, and an
@@ -12,6 +13,7 @@ otherwise idle machine. The data directories are in TMPDIR.
 
 import argparse
 import contextlib
+import dataclasses
 import itertools
 import math
 import os
@@ -26,6 +28,7 @@ from tests.bench import samples
 from tests.bench.deployed import (
     cells,
     clients,
+    faults,
     local_read_results,
     local_reads,
     overload,
@@ -55,6 +58,7 @@ PARTS = {
     "workloads": [*WORKLOADS],
     "queues": [*LIBRARIES],
     "overload": ["overload"],
+    "faults": ["faults"],
     "local-reads": ["local-reads"],
 }
 
@@ -91,7 +95,7 @@ def parse() -> argparse.Namespace:
     add = parser.add_argument_group("round-trips").add_argument
     add("--rows", nargs="+", choices=cells.ROWS, default=cells.DEFAULT_ROWS)
     add("--clients", choices=cells.PLACEMENTS, help="on one node, or spread; default: both")
-    add("--baselines", action="store_true", help="also measure Valkey and Redis with WAIT 1")
+    add("--baselines", action="store_true", help="also Valkey, and it and Redis with WAIT 1")
     add("--redis", default=SECOND_REDIS_SERVER or "redis-server", metavar="PROGRAM")
     add = parser.add_argument_group("local-reads").add_argument
     add("--keys", type=int, default=100_000, help="at least 100; default: %(default)s")
@@ -155,11 +159,14 @@ def measure_round_trips(
         launcher = servers.piccolo([*disk.prefix, args.piccolo], hosts, args.shards[0], len(groups))
         clusters = list(zip(groups, stack.enter_context(launcher), strict=True))
         require_delayed_fsyncs(disk)
-        baselines = {
-            name: stack.enter_context(servers.valkey([*disk.prefix, program], hosts[:REPLICAS]))
-            for name, program in zip(results.BASELINES, (args.valkey, args.redis), strict=True)
-            if args.baselines
-        }
+        baselines = {}
+        if args.baselines:
+            valkey, redis = (
+                stack.enter_context(servers.valkey([*disk.prefix, program], hosts[:REPLICAS]))
+                for program in (args.valkey, args.redis)
+            )
+            deployments = (dataclasses.replace(valkey, needs_wait=False), valkey, redis)
+            baselines = dict(zip(results.BASELINES, deployments, strict=True))
         rows = [cells.ROWS[name] for name in args.rows]
         yield from round_trips.measure(
             rows, clusters, baselines, args.warm_up_seconds, args.rounds, args.seconds or 0.4
@@ -222,12 +229,15 @@ def measure_without_zones(
 
 
 def measure(args: argparse.Namespace) -> Iterator[Sample]:
-    if args.names - {"local-reads"}:
+    if args.names - {"faults", "local-reads"}:
         with (
             tempfile.TemporaryDirectory() as folder,
             delayed_network(args.nodes, args.round_trip_us) as network,
         ):
             yield from measure_without_zones(args, network.servers, Path(folder))
+    if "faults" in args.names:
+        with delayed_network(REPLICAS, args.round_trip_us) as network:
+            yield from faults.measure(network, args.piccolo, args.valkey, args.rounds)
     if "local-reads" in args.names:
         options = local_reads.Options(
             piccolo=args.piccolo,
@@ -243,7 +253,7 @@ def measure(args: argparse.Namespace) -> Iterator[Sample]:
 
 def main() -> None:
     args, measured = parse(), []
-    needs_valkey = args.workloads or "local-reads" in args.names
+    needs_valkey = args.workloads or args.names & {"faults", "local-reads"}
     require_programs("cc", "ip", args.piccolo, *([args.valkey] if needs_valkey else []))
     if args.baselines:
         require_programs(args.valkey, args.redis)
@@ -256,7 +266,7 @@ def main() -> None:
         shown = (f"{name} {value:.2f}" for name, value in figures.items() if value)
         print(f"{workload} ({server}): {', '.join(shown)}", file=sys.stderr)
     tables = results.round_trip_tables([cells.with_size(it, args.nodes) for it in args.placements])
-    tables += [*local_read_results.TABLES, *results.WORKLOAD_TABLES]
+    tables += [*local_read_results.TABLES, *results.WORKLOAD_TABLES, results.FAULT_TABLE]
     for table in (*tables, results.queue_table(queue_baseline(args)[0]), results.OVERLOAD_TABLE):
         if table.rows(measured):
             print(table.render(measured), end="\n\n")

@@ -12,7 +12,13 @@ CLIENTS = (1, 16)
 OVERLOAD_CLIENTS = (16, 400)
 SHARDS = {1: "one shard", 2: "two shards"}
 VALKEY, VALKEY_WAIT = "one Valkey", "Valkey with WAIT"
-BASELINES = ("Valkey", "Redis")
+VALKEY_WITHOUT_WAIT = "Valkey"
+BASELINES = (VALKEY_WITHOUT_WAIT, VALKEY_WAIT, "Redis with WAIT")
+# The `server` of all samples of faults, so that each subject gets its own row.
+FAULTS = "faults"
+CRASH, PARTITION = "crash", "partition"
+# The subjects of a fault. The times are those of cluster-node-timeout.
+PICCOLO, SHORT_TIMEOUT, DEFAULT_TIMEOUT = "Piccolo", "Valkey with 1 s", "Valkey with 15 s"
 SIX_NODES = with_size(SPREAD, 6)
 # The `server` of a job queue's sample, and the baselines with which it can be compared.
 DATABASE_0 = "database 0"
@@ -42,6 +48,11 @@ UNRELATED_MS_MAX = 250
 def subject(server: str, clients: int) -> str:
     """The `server` of a workload's sample."""
     return f"{server}, {_counted(clients)}"
+
+
+def fault_row(fault: str, server: str) -> str:
+    """The `workload` of a fault's sample."""
+    return f"{fault}, {server}"
 
 
 def rate(heading: str, server: str, clients: int) -> Column:
@@ -85,6 +96,9 @@ def floors(samples: Sequence[Sample]) -> Iterator[tuple[str, bool]]:
     if (wait := _UNRELATED.value(samples)) is not None:
         text = f"longest wait of other keys: {wait:.0f} ms, limit {UNRELATED_MS_MAX}"
         yield text, wait < UNRELATED_MS_MAX
+    ours = [fault_row(fault, PICCOLO) for fault in (CRASH, PARTITION)]
+    if lost := [sample["figures"]["lost"] for sample in samples if sample["workload"] in ours]:
+        yield f"Piccolo has lost {sum(lost):.0f} acknowledged writes", not any(lost)
     if any(sample["figures"].get("slow_nodes") for sample in samples):
         yield "a node was slow, and gave up its slots: repeat on an idle machine", False
     if failures := sum(sample["figures"].get("failures", 0) for sample in samples):
@@ -164,7 +178,18 @@ _UNRELATED = figure("other keys, maximum, ms", "overload", "unrelated_ms", 0, su
 _DISK = Table("disk", [figure("p50, ms", "disk", "fsync_ms")])
 
 WORKLOAD_TABLES = [*map(_rates, CLIENTS), *map(_latencies, CLIENTS), _DISK]
-WORKLOAD_SUMMARIES = [*map(_summary, CLIENTS), _DISK]
+WORKLOAD_SUMMARIES = [_summary(max(CLIENTS)), _DISK]
+FAULT_TABLE = Table(
+    "fault, server",
+    [
+        figure("faults", FAULTS, "seconds", 0, summary=len),
+        figure("writes/s", FAULTS, "per_second", 0),
+        figure("median failover, s", FAULTS, "seconds"),
+        figure("longest, s", FAULTS, "seconds", summary=max),
+        figure("forwarded write, s", FAULTS, "forwarded_seconds"),
+        figure("lost writes, all faults", FAULTS, "lost", 0, summary=sum),
+    ],
+)
 OVERLOAD_TABLE = Table(
     "load",
     [

@@ -4,7 +4,7 @@
 //   router SHARED_FILE DESCRIPTOR...
 //
 // The nth descriptor, which must not block, belongs to the host whose address ends in n. Hosts are
-// assigned to the zones in turn. The file holds a `struct path` for each kind of path.
+// assigned to the zones in turn. The file holds a `struct shared`.
 
 #define _GNU_SOURCE
 #include <err.h>
@@ -20,7 +20,7 @@
 #include <unistd.h>
 
 // network.py defines ZONES, and PACKET_BYTES_MAX, the devices' MTU.
-#define DEVICES_MAX 254
+#define DEVICES_MAX 64
 // Further packets wait in their device's queue.
 #define IN_FLIGHT_MAX 4096
 #define IPV4_HEADER_BYTES 20
@@ -34,6 +34,12 @@ struct path {
     int64_t bytes;
 };
 
+struct shared {
+    struct path paths[PATHS];
+    // Bit m of element n drops the packets between devices n and m, so one store cuts off a host.
+    uint64_t cuts[DEVICES_MAX];
+};
+
 struct packet {
     STAILQ_ENTRY(packet) link;
     int64_t arrival_nanos;
@@ -42,7 +48,7 @@ struct packet {
     uint8_t data[PACKET_BYTES_MAX];
 };
 
-static volatile struct path *paths;
+static volatile struct shared *shared;
 static struct packet packets[IN_FLIGHT_MAX];
 // All packets of a path have the same delay, so its queue is ordered by arrival.
 static STAILQ_HEAD(, packet) in_flight[PATHS], unused;
@@ -64,10 +70,11 @@ static void receive(int source) {
         if (packet->size < IPV4_HEADER_BYTES || (packet->data[0] & 0xf0) != 0x40) continue;
         int host = packet->data[IPV4_HEADER_BYTES - 1];
         if (host == 0 || host > device_count) continue;
+        if ((shared->cuts[source] >> (host - 1) | shared->cuts[host - 1] >> source) & 1) continue;
         packet->destination = devices[host - 1].fd;
         int path = source % ZONES == (host - 1) % ZONES ? WITHIN_ZONE : BETWEEN_ZONES;
-        packet->arrival_nanos = clock_nanos() + paths[path].delay_nanos;
-        paths[path].bytes += packet->size;
+        packet->arrival_nanos = clock_nanos() + shared->paths[path].delay_nanos;
+        shared->paths[path].bytes += packet->size;
         STAILQ_REMOVE_HEAD(&unused, link);
         STAILQ_INSERT_TAIL(&in_flight[path], packet, link);
     }
@@ -99,8 +106,8 @@ int main(int count, char **words) {
         errx(2, "usage: router SHARED_FILE DESCRIPTOR...");
     int file = open(words[1], O_RDWR);
     if (file < 0) err(1, "%s", words[1]);
-    paths = mmap(NULL, PATHS * sizeof *paths, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
-    if (paths == MAP_FAILED) err(1, "mmap");
+    shared = mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    if (shared == MAP_FAILED) err(1, "mmap");
     for (int path = 0; path < PATHS; path++) STAILQ_INIT(&in_flight[path]);
     STAILQ_INIT(&unused);
     for (int at = 0; at < IN_FLIGHT_MAX; at++) STAILQ_INSERT_HEAD(&unused, &packets[at], link);

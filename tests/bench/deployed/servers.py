@@ -9,7 +9,9 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from tests.bench import valkey_cluster
 from tests.bench.deployed.network import Host
+from tests.bench.valkey_cluster import Member
 from tests.harness.namespaces import HostedNode
 from tests.harness.nodes import PORT_FLAGS, Node, Server, Word, running, settle, supervised
 from tests.harness.resp import Client
@@ -108,17 +110,42 @@ def valkey(program: Sequence[Word], hosts: Sequence[Host]) -> Iterator[Deploymen
     primary, port, replicas = hosts[0].address, next(_PORTS), len(hosts) - 1
     with contextlib.ExitStack() as stack:
         for host in hosts:
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            command = [*program, "--bind", "127.0.0.1", host.address, "--port", str(port)]
-            command += ["--dir", folder, "--save", "", "--appendonly", "yes"]
-            command += ["--requirepass", PASSWORD, "--masterauth", PASSWORD]
-            command += ["--repl-diskless-sync-delay", "0"]
-            if host.address != primary:
-                command += ["--replicaof", primary, str(port)]
-            with host.entered():
-                stack.enter_context(running(Server("valkey", command, port, folder)))
+            flags = [] if host.address == primary else ["--replicaof", primary, str(port)]
+            stack.enter_context(_valkey_server(program, host, port, flags))
         with connect((primary, port)) as client:
             probe = [("SET", "probe", 1), ("WAIT", replicas, 100)]
             if not until(PATIENCE, lambda: client.call_all(probe)[1] == b"%d" % replicas):
                 raise TimeoutError(f"Valkey's replicas are not in sync after {PATIENCE} s")
         yield Deployment([(primary, port)], needs_wait=replicas > 0)
+
+
+@contextlib.contextmanager
+def valkey_shards(
+    program: Sequence[Word], hosts: Sequence[Host], node_timeout_ms: int
+) -> Iterator[dict[Host, list[Server]]]:
+    """A Valkey Cluster. Each host runs a primary, and then a replica of each other primary."""
+    flags = ["--cluster-enabled", "yes", "--cluster-node-timeout", str(node_timeout_ms)]
+    by_host: dict[Host, list[Server]] = {host: [] for host in hosts}
+    shards: list[list[Member]] = [[] for _ in hosts]
+    with contextlib.ExitStack() as stack:
+        for rank, (number, host) in itertools.product(range(len(hosts)), enumerate(hosts)):
+            port = next(_PORTS)
+            server = _valkey_server(program, host, port, [*flags, "--cluster-port", str(port + 1)])
+            by_host[host].append(stack.enter_context(server))
+            shards[number - rank].append(Member(port, host.address, PASSWORD))
+        valkey_cluster.create(shards)
+        yield by_host
+
+
+@contextlib.contextmanager
+def _valkey_server(
+    program: Sequence[Word], host: Host, port: int, flags: Sequence[str]
+) -> Iterator[Server]:
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+        command = [*program, "--bind", "127.0.0.1", host.address, "--port", str(port)]
+        command += ["--dir", folder, "--save", "", "--appendonly", "yes"]
+        command += ["--requirepass", PASSWORD, "--masterauth", PASSWORD]
+        command += ["--repl-diskless-sync-delay", "0", *flags]
+        with host.entered():
+            server = stack.enter_context(running(Server("valkey", command, port, Path(folder))))
+        yield server

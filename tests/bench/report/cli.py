@@ -1,6 +1,6 @@
 """Runs fixed benchmarks, and rewrites docs/reference/performance.md and the README's table.
 
-Takes about 20 minutes on two cores, which must be otherwise idle. It needs root, Valkey, Redis,
+Takes about 25 minutes on two cores, which must be otherwise idle. It needs root, Valkey, Redis,
 and a build of the module valkey-json:
 
   micromamba create -p DIR -c conda-forge valkey-server=9.1
@@ -10,7 +10,8 @@ and a build of the module valkey-json:
 
 Each section's results are saved when it finishes, and a failed section does not stop the others.
 The pages are written only if all sections have results from the same build and machine. With
---update, only the named sections change, and each states its build.
+--update, only the named sections change, and each states its build. The README's table then changes
+only if they include all its sections.
 """
 
 import argparse
@@ -28,7 +29,7 @@ from pathlib import Path
 
 from tests.bench import samples
 from tests.bench.catalog import BENCHMARKS, BUILDS, build
-from tests.bench.report import pages
+from tests.bench.report import headline, pages
 from tests.bench.report.results import (
     Result,
     SavedResults,
@@ -38,6 +39,7 @@ from tests.bench.report.results import (
     output,
 )
 from tests.bench.report.sections import SECTIONS
+from tests.bench.report.tables import RenderError
 from tests.harness.packages import require_programs
 from tests.harness.project import JSON_MODULE, REDIS_SERVER, ROOT, TARGET
 from tests.harness.usage import stolen_s
@@ -57,7 +59,7 @@ def main(words: list[str]) -> None:
         _run_sections(args, saved)
     try:
         _write_pages(saved, args.sections if args.update else [])
-    except pages.RenderError as error:
+    except RenderError as error:
         raise SystemExit(f"no page was written; {error}") from None
 
 
@@ -169,8 +171,8 @@ def _write_pages(saved: SavedResults, updated: list[str]) -> None:
         texts = {PAGE: pages.updated_performance(template, (ROOT / PAGE).read_text(), results)}
     else:
         texts = {PAGE: pages.performance(template, results)}
-    if headline := results.get(pages.HEADLINE_SECTION):
-        texts[README] = pages.readme((ROOT / README).read_text(), headline)
+    if results.keys() >= {*headline.SECTIONS}:
+        texts[README] = pages.readme((ROOT / README).read_text(), results)
     is_quick = any(result["setup"]["is_quick"] for result in results.values())
     for name, text in texts.items():
         path = saved.folder / Path(name).name if is_quick else ROOT / name

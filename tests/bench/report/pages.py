@@ -6,27 +6,15 @@ import string
 import textwrap
 from collections.abc import Mapping, Sequence
 
-from tests.bench.deployed.cells import ONE_NODE, SPREAD
-from tests.bench.deployed.results import BASELINES, SIX_NODES, round_trips
+from tests.bench.report import headline
 from tests.bench.report.results import Result
 from tests.bench.report.sections import SECTIONS
-from tests.bench.report.tables import markdown, workloads
-from tests.bench.samples import Sample
+from tests.bench.report.tables import RenderError
 
 BEGIN, END = "<!-- begin: tests/bench/run report -->", "<!-- end: tests/bench/run report -->"
 LINE_COLUMNS_MAX = 100
-HEADLINE_SECTION = "round-trips"
-HEADLINE_COLUMNS = {
-    ONE_NODE: "3 nodes, clients on one",
-    SPREAD: "3 nodes, clients on all",
-    SIX_NODES: "6 nodes, clients on all",
-}
 # The starts of the paragraphs that name the build of the page, and of an updated section.
 WHOLE_RUN, OWN_RUN = "Unless a section names another build, all figures", "These figures"
-
-
-class RenderError(Exception):
-    """The results or the README do not allow a correct page."""
 
 
 class _Template(string.Template):
@@ -52,40 +40,14 @@ def updated_performance(template: str, page: str, results: Mapping[str, Result])
     return _Template(template).substitute(sections, run=run[0])
 
 
-def readme(text: str, deployed: Result) -> str:
+def readme(text: str, results: Mapping[str, Result]) -> str:
     """The README with a new table between its markers."""
     before, _, rest = text.partition(BEGIN)
     _, has_end, after = rest.partition(END)
     if not has_end:
         raise RenderError(f"the README needs the lines {BEGIN} and {END}")
-    setup = deployed["setup"]
-    versions = " and ".join(f"{name} {setup['versions'][name]}" for name in BASELINES)
-    caption = (
-        "The table shows an operation's mean time in round trips, that is, divided by a PING's."
-        " Piccolo's nodes have data directories and default settings, with a round trip of 1 ms"
-        " between all hosts and fsyncs of 2 ms. Figures are medians of five rounds, after up to"
-        f" 30 s of load. All hosts share {setup['cores']} cores of {setup['cpu']}."
-    )
-    verdict = (
-        f"**Piccolo is slower where its figure is bold.** The baseline is the faster of {versions}"
-        " with two replicas and `WAIT 1`, so that all confirm a write once two hosts have it."
-    )
-    headings = ["workload", *HEADLINE_COLUMNS.values(), "baseline"]
-    samples = deployed["samples"]
-    table = markdown(headings, [_headline_row(name, samples) for name in workloads(samples)])
-    return before + "\n\n".join([BEGIN, _filled(caption), table, _filled(verdict), END]) + after
-
-
-def _headline_row(workload: str, samples: Sequence[Sample]) -> list[str]:
-    own = [sample for sample in samples if sample["workload"] == workload]
-
-    def median(server: str) -> float:
-        if (value := round_trips(server).value(own)) is None:
-            raise RenderError(f"the README needs a figure for {workload} ({server})")
-        return round(value, 1)
-
-    best, ours = min(map(median, BASELINES)), map(median, HEADLINE_COLUMNS)
-    return [workload, *(f"**{n:.1f}**" if n > best else f"{n:.1f}" for n in ours), f"{best:.1f}"]
+    parts = [BEGIN, headline.table(results), _filled(headline.method(results)), END]
+    return before + "\n\n".join(parts) + after
 
 
 def _filled(text: str) -> str:

@@ -8,13 +8,14 @@ from tests.bench.deployed import local_read_results
 from tests.bench.deployed.cells import PLACEMENTS
 from tests.bench.deployed.results import (
     DATABASE_16,
+    FAULT_TABLE,
     SIX_NODES,
     WORKLOAD_SUMMARIES,
     queue_table,
     round_trip_tables,
 )
 from tests.bench.replicated import PORTS
-from tests.bench.report.tables import Table, figure, ratio
+from tests.bench.report.tables import Column, Table, figure, ratio
 
 
 @dataclasses.dataclass(frozen=True)
@@ -77,11 +78,6 @@ LATENCY = [
     figure("three replicas, us", "three replicas", "latency_us", 0),
     ratio("ratio", "three replicas", "latency_us"),
 ]
-FAILOVER = [
-    figure("crashes", "piccolo", "seconds", 0, summary=len),
-    figure("median, s", "piccolo", "seconds"),
-    figure("maximum, s", "piccolo", "seconds", summary=max),
-]
 CACHE_CAPACITY = [
     figure("keys", "piccolo", "keys", 0),
     figure("ratio to 3 nodes", "piccolo", "growth"),
@@ -100,14 +96,24 @@ REBALANCING = [
     figure("maximum, ms", "piccolo", "max_ms", 0),
     figure("CPU steal, ms", "piccolo", "stolen_ms", 0),
 ]
-BUSY_REBALANCING = [
-    figure("requests/s", "piccolo", "per_second", 0),
-    figure("duration, s", "piccolo", "seconds", 1),
-    figure("p99 of the worst second, ms", "piccolo", "p99_ms", 0),
-    figure("longest request, ms", "piccolo", "max_ms", 0),
-]
+BUSY_SERVERS = {"Piccolo": "piccolo", "Valkey Cluster": "redis"}
+ROUND_TRIPS = "--rows get set multi-2 multi-one-hot job --rounds 5"
+ROUND_TRIP_TIMES, _, LED_SLOTS = round_trip_tables([*PLACEMENTS.values(), SIX_NODES])
 TINY = "--rounds 1 --keys 2000 --calls 5000"
 BRIEF = "--rounds 1 --seconds 0.1 --warm-up-seconds 0"
+
+
+def _busy_rebalancing(server: str) -> list[Column]:
+    return [
+        figure("requests/s", server, "per_second", 0),
+        figure("duration, s", server, "seconds", 1),
+        figure("replicas moved, %", server, "moved_percent", 0),
+        figure("p99 of the worst second, ms", server, "p99_ms", 0),
+        figure("longest request, ms", server, "max_ms", 0),
+        figure("in any round, ms", server, "max_ms", 0, summary=max),
+        figure("errors in all rounds", server, "errors", 0, summary=sum),
+    ]
+
 
 # Each name is a placeholder in performance.template.
 SECTIONS = {
@@ -115,16 +121,16 @@ SECTIONS = {
         [
             Run(
                 "deployed",
-                "round-trips --baselines --rounds 5 --seconds 0.4",
-                "--rounds 1 --warm-up-seconds 1 --rows get set",
+                f"round-trips --baselines {ROUND_TRIPS}",
+                "--rounds 1 --warm-up-seconds 1 --rows get set multi-2",
             ),
             Run(
                 "deployed",
-                "round-trips --nodes 6 --clients spread --rounds 5 --seconds 0.4",
+                f"round-trips --nodes 6 --clients spread {ROUND_TRIPS}",
                 "--rounds 1 --warm-up-seconds 1 --rows get set",
             ),
         ],
-        round_trip_tables([*PLACEMENTS.values(), SIX_NODES]),
+        [ROUND_TRIP_TIMES, LED_SLOTS],
     ),
     "deployed": Section(
         [
@@ -167,7 +173,7 @@ SECTIONS = {
         [Table("workload", REPLICATED)],
     ),
     "cache": Section(
-        [Run("cache", "--nodes 3 4 6 --keys 100000 --calls 300000 --rounds 3", TINY)],
+        [Run("cache", "--nodes 3 6 --keys 100000 --calls 300000 --rounds 3", TINY)],
         [Table("workload", CPU), Table("cache", CACHE_CAPACITY), Table("fault", CACHE_FAILOVER)],
     ),
     "persistence": Section(
@@ -190,7 +196,7 @@ SECTIONS = {
             Run(
                 "memory",
                 "--sizes 8 42 216 1120 5815 --rounds 3",
-                "--keys 20000 --sizes 100 --rounds 1",
+                "--keys 20000 --sizes 216 --rounds 1",
             )
         ],
         [Table("value size", RESIDENT)],
@@ -227,13 +233,7 @@ SECTIONS = {
         [Run("rest", "--secs 1 --rounds 3", "--rounds 1")],
         [Table("request", CPU + THROUGHPUT)],
     ),
-    "failover": Section(
-        [
-            Run("quiet", "--nodes 3 3 3 --calm-seconds 1 --seconds 1", "--nodes 3"),
-            Run("failover", "--keys 20000 --kills 3", "--keys 2000 --kills 1"),
-        ],
-        [Table("killed node", FAILOVER)],
-    ),
+    "failover": Section([Run("deployed", "faults --rounds 5", "--rounds 1")], [FAULT_TABLE]),
     "rebalancing": Section(
         [
             Run(
@@ -245,7 +245,13 @@ SECTIONS = {
         [Table("change", REBALANCING)],
     ),
     "busy-rebalancing": Section(
-        [Run("busy-moves", "--keys 1000000 --percent 50", "--keys 20000 --percent 5 --seconds 1")],
-        [Table("change", BUSY_REBALANCING)],
+        [
+            Run(
+                "busy-moves",
+                "--keys 1000000 --percent 40 --rounds 3",
+                "--keys 20000 --percent 5 --seconds 1 --rounds 1 --rebalance-seconds 2",
+            )
+        ],
+        [Table(name, _busy_rebalancing(server)) for name, server in BUSY_SERVERS.items()],
     ),
 }

@@ -7,6 +7,10 @@ from collections.abc import Callable, Iterable, Sequence
 from tests.bench.samples import Sample
 
 
+class RenderError(Exception):
+    """The results or the README do not allow a correct page."""
+
+
 @dataclasses.dataclass(frozen=True)
 class Column:
     heading: str
