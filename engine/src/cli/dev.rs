@@ -49,7 +49,7 @@ use self::supervisor::Supervisor;
 use self::transport::Transport;
 use crate::config::Pin;
 
-/// Maximum number of nodes: more would show nothing new, and each takes five ports.
+/// Maximum number of nodes: more would show nothing new, and each takes four ports.
 const NODES_MAX: i64 = 32;
 
 /// How long the nodes get after SIGTERM, before they are killed. Short: all stop at once, so no
@@ -236,13 +236,14 @@ impl Cluster {
         ports: Ports,
         seeds: &[SocketAddr],
     ) -> Result<Child, CliError> {
+        let mut peer = ports.peer();
         if let Some(proxy) = &mut self.proxy {
             let failed = |error| CliError::System { what: "listen for peers", error };
-            proxy.open(index, ports).map_err(failed)?;
+            peer = proxy.open(index, peer).map_err(failed)?;
         }
-        let child = self.spawn(self.planner.node_process_plan(index, ports, seeds));
+        let child = self.spawn(self.planner.node_process_plan(index, ports, peer, seeds));
         if let (Err(_), Some(proxy)) = (&child, &mut self.proxy) {
-            proxy.close(index, ports);
+            proxy.close(index);
         }
         child
     }
@@ -251,7 +252,7 @@ impl Cluster {
     fn set_down(&mut self, index: usize, is_clean: bool) {
         self.nodes[index].state = State::Down { is_clean };
         if let Some(proxy) = &mut self.proxy {
-            proxy.close(index, self.nodes[index].ports);
+            proxy.close(index);
         }
     }
 

@@ -1,8 +1,11 @@
 //! The experiments that are typed into `piccolo dev`, and what it reports about them.
 
 use std::fs;
+use std::net::TcpListener;
+use std::process::Command;
 
-use super::{Dev, READY, between, call, line_with, marked_processes};
+use super::{Dev, READY, between, call, free_ports, line_with, marked_processes};
+use crate::harness::process::{folder, piccolo};
 use crate::harness::{Client, HANG_TIMEOUT, Reply, until};
 
 /// Precedes the number of lost writes in a report about the clients.
@@ -46,7 +49,10 @@ fn deleted_keys_are_reported_as_lost_writes() {
     dev.expect(LOST);
     let written = between(&dev.expect(" read back)"), "0 of ", " (").to_owned();
 
-    assert_eq!(call(&mut Client::connect(dev.address(1, 0)), &["FLUSHALL"]), Reply::ok());
+    let mut client = Client::connect(dev.address(1, 0));
+    // The manual's examples must not meet the load's keys.
+    assert_eq!(call(&mut client, &["KEYS", "user:*"]), call(&mut client, &["KEYS", "none"]));
+    assert_eq!(call(&mut client, &["FLUSHALL"]), Reply::ok());
     dev.enter("load 1\nload off");
     dev.expect(LOST);
     let lost: u64 = dev.expect(" of ").trim_end_matches(" of ").parse().unwrap();
@@ -119,6 +125,17 @@ fn an_impossible_experiment_is_refused_with_advice() {
         dev.enter(typed);
         dev.expect(answer);
     }
+    dev.interrupt();
+}
+
+#[test]
+fn the_proxy_leaves_the_ports_between_the_nodes_to_other_programs() {
+    let (folder, base_port) = (folder("dev-four-ports"), free_ports());
+    let _others: Vec<_> =
+        (4..10).map(|at| TcpListener::bind(("127.0.0.1", base_port + at)).unwrap()).collect();
+    let flags = ["--nodes=1", "--rest-port=0"];
+    let mut dev = Dev::spawn(Command::new(piccolo()), &folder, base_port, &flags);
+    dev.expect(READY);
     dev.interrupt();
 }
 

@@ -23,7 +23,10 @@ pub(super) const RATE_MAX: u32 = 100_000;
 /// The number of clients, which up to four nodes, or six, share evenly.
 pub(super) const CLIENTS: usize = 12;
 
-/// The keys are `user:0` and so on. Each has one client, which therefore knows its value.
+/// Precedes a key's number. The manual's examples, which run on the same cluster, use `user:`.
+pub(super) const KEY_PREFIX: &str = "visitor:";
+
+/// The number of keys. Each has one client, which therefore knows its value.
 pub(super) const KEYS: usize = 6000;
 
 /// The handle of the clients' threads, which run until `dev` exits.

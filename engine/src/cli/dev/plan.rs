@@ -59,14 +59,15 @@ impl CommandLineBuilder {
         !self.mode.no_proxy && !self.transport.is_tls()
     }
 
-    /// The process for the node of that index. Without `seeds` it creates the cluster.
+    /// The process for the node of that index, which listens for peers at `peer`. Without `seeds`
+    /// it creates the cluster.
     pub(super) fn node_process_plan(
         &self,
         index: usize,
         ports: Ports,
+        peer: SocketAddr,
         seeds: &[SocketAddr],
     ) -> ProcessPlan {
-        let peer = if self.has_proxy() { ports.behind_proxy() } else { ports.peer() };
         let mut arguments = self.serve_arguments(index, ports, peer, seeds);
         let more = [
             format!("--advertise-peer={}", ports.peer()),

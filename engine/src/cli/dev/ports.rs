@@ -8,10 +8,10 @@ use piccolo_cli::CliError;
 /// The distance between the first ports of two nodes: room for more listeners, and easy to read.
 const PORTS_PER_NODE: u16 = 10;
 
-/// Five ports in a row on loopback: for clients, peers, admin, cluster clients and the proxy.
+/// Four ports in a row on loopback: for clients, peers, admin and cluster clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ports {
-    /// The client port; the other ports follow it.
+    /// The client port; the peer, admin and cluster client ports follow it.
     first: u16,
 }
 
@@ -20,7 +20,7 @@ impl Ports {
     pub(super) fn of_nodes(base_port: u16, nodes: u16) -> Result<Vec<Self>, CliError> {
         let last = u32::from(base_port)
             + u32::from(PORTS_PER_NODE) * u32::from(nodes.saturating_sub(1))
-            + 4;
+            + 3;
         if last > u32::from(u16::MAX) {
             return Err(CliError::PortsEnd { base_port, nodes, last });
         }
@@ -48,24 +48,14 @@ impl Ports {
         loopback_address(self.first + 3)
     }
 
-    /// Where the node listens for peers if the proxy has its peer address.
-    pub(super) fn behind_proxy(self) -> SocketAddr {
-        loopback_address(self.first + 4)
-    }
-
     /// Checks that none of the ports is in use.
     pub(super) fn check_free(self) -> Result<(), CliError> {
         const BASE_PORT_FLAG: &str = "base-port";
-        let peers = [self.peer(), self.behind_proxy()];
-        for address in [self.client(), self.admin(), self.cluster_client()].into_iter().chain(peers)
-        {
+        for address in [self.client(), self.peer(), self.admin(), self.cluster_client()] {
             check_free(address, BASE_PORT_FLAG)?;
         }
-        peers.into_iter().try_for_each(|peer| {
-            UdpSocket::bind(peer)
-                .map(drop)
-                .map_err(|error| bind_error(peer, BASE_PORT_FLAG, &error))
-        })
+        let peer = self.peer();
+        UdpSocket::bind(peer).map(drop).map_err(|error| bind_error(peer, BASE_PORT_FLAG, &error))
     }
 }
 
@@ -101,9 +91,9 @@ mod tests {
 
     #[test]
     fn ports_end_at_65535() {
-        assert!(Ports::of_nodes(65531, 1).is_ok());
-        assert!(Ports::of_nodes(65521, 2).is_ok());
-        for (base, nodes) in [(65532, 1), (65522, 2), (65535, 32)] {
+        assert!(Ports::of_nodes(65532, 1).is_ok());
+        assert!(Ports::of_nodes(65522, 2).is_ok());
+        for (base, nodes) in [(65533, 1), (65523, 2), (65535, 32)] {
             let error = Ports::of_nodes(base, nodes).unwrap_err();
             assert!(matches!(error, CliError::PortsEnd { .. }), "{error}");
             assert_eq!(error.exit_code(), 2);

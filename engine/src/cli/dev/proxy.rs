@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use self::opening::{Caller, Opening, relay_marker};
 use super::cuts::Cuts;
-use super::ports::{Ports, loopback_address};
+use super::ports::loopback_address;
 use super::stopwatch::Stopwatch;
 
 /// How much is read from a link at once, and how much may precede the end of its hello.
@@ -37,6 +37,9 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of gossip addresses. Datagrams from further addresses are dropped.
 const ADDRESSES_MAX: usize = 256;
+
+/// How many ports are tried for a node. A port that is free for TCP is rarely taken for UDP.
+const PORT_ATTEMPTS_MAX: usize = 16;
 
 /// Each link takes two files, and 32 nodes have thousands of links.
 const OPEN_FILES_WANTED: u64 = 1 << 16;
@@ -83,27 +86,31 @@ impl Proxy {
         Ok(Self { runtime: handle, shared: Shared::default(), listeners: BTreeMap::new() })
     }
 
-    /// Listens at the peer address of a node, and forwards to the node.
-    pub(super) fn open(&mut self, index: usize, ports: Ports) -> io::Result<()> {
+    /// Listens at the `advertised` address of a node, and forwards to the returned address, at
+    /// which the node must listen.
+    pub(super) fn open(&mut self, index: usize, advertised: SocketAddr) -> io::Result<SocketAddr> {
         let _context = self.runtime.enter();
-        let (listener, node) = (net::TcpListener::bind(ports.peer())?, ports.behind_proxy());
+        let listener = net::TcpListener::bind(advertised)?;
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
         let mut routes = self.shared.lock();
+        let node = routes.find_free_address()?;
+        routes.index_by_address.retain(|_, other| *other != index);
         routes.index_by_address.insert(node, index);
-        let datagrams = routes.listen_for_datagrams(&self.shared, ports.peer(), node)?;
+        let datagrams = routes.listen_for_datagrams(&self.shared, advertised, node)?;
         let links = tokio::spawn(accept_links(self.shared.clone(), listener, index, node));
         self.listeners.insert(index, [datagrams, links]);
-        Ok(())
+        Ok(node)
     }
 
     /// Frees the peer address of a node that has exited, so that connections to it are refused.
-    pub(super) fn close(&mut self, index: usize, ports: Ports) {
+    pub(super) fn close(&mut self, index: usize) {
         for task in self.listeners.remove(&index).into_iter().flatten() {
             task.abort();
             drop(self.runtime.block_on(task));
         }
-        self.shared.lock().sockets.remove(&ports.behind_proxy());
+        let Routes { sockets, index_by_address, .. } = &mut *self.shared.lock();
+        sockets.retain(|node, _| index_by_address.get(node) != Some(&index));
     }
 
     pub(super) fn set_cuts(&self, cuts: &Cuts) {
@@ -123,6 +130,18 @@ impl Shared {
 }
 
 impl Routes {
+    /// An address for a node. The system chooses the port, since the ports between the nodes may
+    /// belong to a second cluster. Another node may not have bound its own address yet.
+    fn find_free_address(&self) -> io::Result<SocketAddr> {
+        for _ in 0..PORT_ATTEMPTS_MAX {
+            let address = net::TcpListener::bind(loopback_address(0))?.local_addr()?;
+            if !self.sockets.contains_key(&address) && net::UdpSocket::bind(address).is_ok() {
+                return Ok(address);
+            }
+        }
+        Err(ErrorKind::AddrInUse.into())
+    }
+
     /// Binds `address`, and starts the task that forwards its datagrams to `node`.
     fn listen_for_datagrams(
         &mut self,

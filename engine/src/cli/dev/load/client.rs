@@ -13,7 +13,7 @@ use piccolo_tls::blocking::Stream;
 use piccolo_tls::rustls::ClientConfig;
 
 use super::key::{Key, Value};
-use super::{CLIENTS, KEYS, Load};
+use super::{CLIENTS, KEY_PREFIX, KEYS, Load};
 use crate::cli::dev::stopwatch::Stopwatch;
 
 /// Longer than `--leader-wait`, so that only a node that does not run causes a timeout.
@@ -144,7 +144,7 @@ impl Client {
     }
 
     fn key_name(&self, at: usize) -> String {
-        format!("user:{}", at * CLIENTS + self.number)
+        format!("{KEY_PREFIX}{}", at * CLIENTS + self.number)
     }
 
     /// Returns the values in the reply. After a failed connection, the client tries the next node.

@@ -8,7 +8,7 @@ use piccolo_text::plural::{count_phrase, join_names};
 
 use super::Supervisor;
 use crate::cli::dev::input::TargetProcess;
-use crate::cli::dev::load::{CLIENTS, KEYS, Load, RATE_DEFAULT};
+use crate::cli::dev::load::{CLIENTS, KEY_PREFIX, KEYS, Load, RATE_DEFAULT};
 use crate::cli::dev::node::{self, Node};
 use crate::cli::dev::process::Child;
 
@@ -161,8 +161,8 @@ impl Supervisor<'_> {
         } else {
             let requests = count_phrase(rate as usize, "request", "requests");
             self.print(&format!(
-                "{CLIENTS} clients send {requests} a second, to the keys user:0 to user:{}. \
-                 `load` stops them.",
+                "{CLIENTS} clients send {requests} a second, to the keys {KEY_PREFIX}0 to \
+                 {KEY_PREFIX}{}. `load` stops them.",
                 KEYS - 1
             ));
         }
