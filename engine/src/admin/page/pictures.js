@@ -142,6 +142,6 @@ function chart(title, timeline, lines, format) {
   return [
     html("div", { class: "title" }, html("h2", {}, title), html("p", {}, legend)),
     html("div", { class: "plot" }, marks(timeline, percentOf), plot),
-    html("div", { class: "axis" }, ago(span / 1000), [scale, "now"].map((t) => html("p", {}, t))),
+    html("div", { class: "axis" }, ago(span / 1000), [`height: ${scale}`, "now"].map((t) => html("p", {}, t))),
   ];
 }

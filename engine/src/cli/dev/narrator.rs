@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_admin_api::status::{MemberState, SlotRangeStatus};
+use piccolo_schema::ids::Slot;
 use piccolo_text::plural::count_phrase;
 
 /// How long nothing must change for the cluster to count as settled. Nodes report once a second.
@@ -23,6 +24,13 @@ pub(super) struct Observation {
     pub(super) slots_led: BTreeMap<String, u32>,
     /// Why the cluster is not settled.
     pub(super) unsettled_because: Option<String>,
+}
+
+impl Observation {
+    /// Whether the nodes' reports account for all slots.
+    fn is_led(&self) -> bool {
+        self.slots_led.values().sum::<u32>() == u32::from(Slot::COUNT)
+    }
 }
 
 /// Something to tell the user.
@@ -84,6 +92,10 @@ impl Narrator {
         };
         let mut steps: Vec<_> = seen.members.iter().filter(is_new).map(describe_member).collect();
         let have_leaders_moved = seen.slots_led != self.last.slots_led;
+        // Leaders return by themselves, some time after a cut has ended.
+        if self.change.is_none() && have_leaders_moved && seen.is_led() && self.last.is_led() {
+            steps.push("leaders are moving".to_owned());
+        }
         // Slots also migrate by themselves, once a dead member's grace period has ended.
         if self.change.is_none() && (!steps.is_empty() || seen.slots_left > 0) {
             self.begin(now);
@@ -156,6 +168,19 @@ mod tests {
             unsettled_because: unsettled_because.map(str::to_owned),
             ..Observation::default()
         }
+    }
+
+    #[test]
+    fn leaders_that_move_without_a_command_are_reported() {
+        let led = |first| Observation {
+            slots_led: [("a".into(), first), ("b".into(), u32::from(Slot::COUNT) - first)].into(),
+            ..Observation::default()
+        };
+        let mut narrator = Narrator::new(Observation::default());
+        let mut at = |seconds, seen| narrator.observe(Duration::from_secs(seconds), seen);
+        assert_eq!(at(1, led(0)), []);
+        assert_eq!(at(2, led(99)), [News::Step("   0.0 s  leaders are moving".into())]);
+        assert_eq!(at(4, led(99)), [News::Settled(Duration::ZERO)]);
     }
 
     #[test]

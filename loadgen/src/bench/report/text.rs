@@ -94,8 +94,8 @@ impl Report {
         };
         writeln!(
             out,
-            "errors       {}: {} refused, {} unknown, {} lost, {} unanswered, \
-             {} unsent{undelivered}; {} disconnects",
+            "errors       {}: {} refused, {} unknown, {} lost with a connection, \
+             {} unanswered, {} unsent{undelivered}; {} disconnects",
             errors.total,
             errors.refused,
             errors.unknown,

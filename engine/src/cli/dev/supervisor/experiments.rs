@@ -162,7 +162,7 @@ impl Supervisor<'_> {
             let requests = count_phrase(rate as usize, "request", "requests");
             self.print(&format!(
                 "{CLIENTS} clients send {requests} a second, to the keys {KEY_PREFIX}0 to \
-                 {KEY_PREFIX}{}. `load` stops them.",
+                 {KEY_PREFIX}{}. `load off` stops them.",
                 KEYS - 1
             ));
         }

@@ -129,6 +129,8 @@ impl Supervisor<'_> {
                 if !state.is_dead_or_gone() {
                     return Some(format!("{} is not declared dead yet", node.name()));
                 }
+            } else if self.leaving.contains(&node.index) {
+                return Some(format!("{} is still leaving", node.name()));
             } else if state != MemberState::Alive || self.is_busy(node) {
                 return Some(format!("{} is starting, stopping or suspected", node.name()));
             }
