@@ -301,7 +301,7 @@ const NO_MAJORITY_MESSAGE: &str = "may only be partitioned from this node, which
 const DEAD_NODE_DISK_NEEDED_MESSAGE: &str = "may have writes on its disk that no other node has, \
                        and slots wait for it: start it, or see what `piccolo recover` would keep";
 
-const CANNOT_REMOVE_LIVE_MESSAGE: &str = "is not dead: let it leave with `piccolo leave`, or, if it \
+const CANNOT_REMOVE_LIVE_MESSAGE: &str = "is not dead: use `piccolo leave` for it, or, if it \
                         has failed, retry when `piccolo members` shows it dead, after about 5 s, \
                         or up to about 25 s if several nodes failed at once";
 

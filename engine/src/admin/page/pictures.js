@@ -136,12 +136,12 @@ function chart(title, timeline, lines, format) {
   };
   const paths = fields.map((field) => svg("path", { d: samples.map(step(field)).join("") }));
   const legend = fields.map((field) => `${lines[field]} ${format(latest[field])}`).join(", ");
-  const scale = `0 to ${format(top)}`;
+  const scale = `vertical scale: 0 to ${format(top)}`;
   const frame = { viewBox: "0 -2 100 104", preserveAspectRatio: "none", role: "img" };
-  const plot = svg("svg", { ...frame, "aria-label": `${legend}; on a scale of ${scale}` }, paths);
+  const plot = svg("svg", { ...frame, "aria-label": `${legend}; ${scale}` }, paths);
   return [
     html("div", { class: "title" }, html("h2", {}, title), html("p", {}, legend)),
     html("div", { class: "plot" }, marks(timeline, percentOf), plot),
-    html("div", { class: "axis" }, ago(span / 1000), [`height: ${scale}`, "now"].map((t) => html("p", {}, t))),
+    html("div", { class: "axis" }, ago(span / 1000), [scale, "now"].map((t) => html("p", {}, t))),
   ];
 }
