@@ -118,7 +118,7 @@ const TRANSACTIONS = [
   [/^Reply WROTE$/, (it) => it.asked.startsWith("run")
     ? `${does(it.from, "report")} that the key is locked, and that the write is computed.`
     : `${does(it.from, "report")} that the write is replicated. Once all slots have their intents,
-    the transaction has committed: whoever finds them all can finish it.`],
+    the transaction has committed: any node that finds them all can finish it.`],
   [/^Reply DONE$/, (it) =>
     `${does(it.from, "confirm")} to ${it.to} that ${OUTCOMES[it.asked] ?? "the step is done"}.`],
 ];
@@ -269,7 +269,7 @@ function viewChanges(before, after) {
     Object.entries(view).flatMap(([member, { state, incarnation }]) => {
       const old = before.views[node]?.[member];
       if (member === node && old && incarnation > old.incarnation) {
-        return [`${node} announces itself anew with incarnation ${incarnation}, which replaces all
+        return [`${node} announces itself again with incarnation ${incarnation}, which replaces all
           older news about ${node}, such as a suspicion.`];
       }
       if (member === node || old?.state === state) return [];
@@ -316,7 +316,7 @@ function ringChanges(before, after) {
   const among = moves.filter(([from, to]) =>
     after.primaries.includes(from) && before.primaries.includes(to));
   const total = after.primaries.length;
-  return [`Gossip spreads the new list of members, and each node computes the ring anew. The ring
+  return [`Gossip spreads the new list of members, and each node computes the ring again. The ring
     gives ${moves.length} of the ${total} slots another leader, and ${among.length || "none"} of
     those go from one old node to another. The other ${total - moves.length} keep their leader.`];
 }
