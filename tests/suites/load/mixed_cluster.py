@@ -142,8 +142,9 @@ def upgrade(nodes: Sequence[Node], args: argparse.Namespace, checks: Checks) -> 
             before = count_reads(nodes[:upgraded])
             run_loads(nodes, args.seconds, title, checks)
             reads = count_reads(nodes[:upgraded]) - before
-            # An upgraded follower takes read permits only from an upgraded leader.
-            is_expected = args.local_reads and upgraded > 1 and not (is_mixed and is_before_0_5)
+            # An upgraded follower takes no read permit from a leader of 0.5.0.
+            has_issuer = upgraded > 1 or args.version != "0.5.0"
+            is_expected = args.local_reads and has_issuer and not (is_mixed and is_before_0_5)
             checks.holds(f"{title}: {reads}", (reads.at_followers > 0) == is_expected)
 
 
