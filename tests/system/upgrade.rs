@@ -312,7 +312,8 @@ fn a_released_node_does_not_lead_the_slot_of_the_libraries() {
     if release() >= Release::V0_3 {
         return;
     }
-    let mut cluster = Cluster::start("upgrade-libraries", 3, &[NO_GROUPS]);
+    // A cluster ignores its teams beside a released node, which would change the other leaders too.
+    let mut cluster = Cluster::start("upgrade-libraries", 3, &[NO_GROUPS, "--placement=ring"]);
     let library = "#!lua name=l\nredis.register_function('f', function() return 7 end)";
     let loaded = cluster.nodes[0].connect().call_retrying(&["FUNCTION", "LOAD", library]);
     assert_eq!(loaded, Reply::bulk(b"l"));

@@ -51,7 +51,7 @@ def unpublished() -> list[str]:
 def crates(work, _options):
     # Not in the shared folder: cargo would reuse stale unpacked sources of the same version.
     pack = ("cargo", "package", "--quiet", "--locked", "--allow-dirty", "--target-dir", work)
-    run(*pack, "-p", "piccolo-schema", "-p", "piccolo-resp", "-p", "piccolo-client")
+    run(*pack, *(f"--package=piccolo-{name}" for name in ("schema", "resp", "tls", "client")))
     # Installing them is what verifies the rest.
     run(*pack, "--no-verify", "--workspace", *(f"--exclude={name}" for name in unpublished()))
     unpacked = {}
