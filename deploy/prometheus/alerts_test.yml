@@ -78,6 +78,22 @@ tests:
               node: a
               runbook_url: docs/operations/alerts.md#piccoloreadonly
 
+  # A whole team is dead. No running node has a replica of its slots, so none counts a lost quorum.
+  - interval: 1m
+    input_series:
+      - {series: 'piccolo_slots_without_majority{instance="a"}', values: 0x5}
+      - {series: 'piccolo_slots_unrouted{instance="a"}', values: 0x5}
+      - {series: 'piccolo_slots_led_by_the_dead{instance="a"}', values: 0 8192x4}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: PiccoloNoLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "Commands are waiting for a slot leader: see `piccolo status`"
+              reported_by: a
+              runbook_url: docs/operations/alerts.md#piccolonoleader
+
   # Lasting faults fire. A failover and a WAL replay do not.
   - interval: 1m
     input_series:
