@@ -33,7 +33,7 @@ struct Class {
     count: usize,
     /// The lowest `count` of this period.
     unneeded_count: usize,
-    /// How many blocks the last period did not need.
+    /// How many blocks are to be freed.
     old_count: usize,
 }
 
@@ -88,7 +88,9 @@ impl SpareBlocks {
         self.ticks = (self.ticks + 1) % PERIOD_TICKS;
         if self.ticks == 0 {
             for class in &mut self.classes {
-                class.old_count = std::mem::replace(&mut class.unneeded_count, class.count);
+                let unneeded_count = std::mem::replace(&mut class.unneeded_count, class.count);
+                // Another thread may still be freeing the blocks that it has made old.
+                class.old_count = class.old_count.max(unneeded_count);
             }
         }
     }
@@ -134,5 +136,14 @@ mod tests {
             old_count += std::iter::from_fn(|| spares.take_old()).count();
         }
         assert_eq!(old_count, 7);
+    }
+
+    #[test]
+    fn the_end_of_a_period_keeps_no_block_that_is_already_old() {
+        let mut spares = SpareBlocks::new();
+        assert!((0..10).all(|address| spares.try_insert(address, BLOCK_BYTES_MAX)));
+        spares.make_all_old();
+        (0..PERIOD_TICKS).for_each(|_| spares.age());
+        assert_eq!(std::iter::from_fn(|| spares.take_old()).count(), 10);
     }
 }
