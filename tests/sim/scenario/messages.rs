@@ -171,19 +171,27 @@ pub(super) fn outcome(outcome: Outcome<'_>, names: &Names) -> String {
     }
 }
 
+/// Decodes a datagram for `read`, whose argument borrows from the unpacked message.
+fn decode<T>(
+    datagram: &[u8],
+    read: impl FnOnce(datagram::WhichReader<'_>) -> Option<T>,
+) -> Option<T> {
+    let message = capnp::serialize_packed::read_message(datagram, ReaderOptions::new()).ok()?;
+    read(message.get_root::<datagram::Reader<'_>>().ok()?.which().ok()?)
+}
+
 /// A datagram of the failure detector.
 pub(super) fn probe(datagram: &[u8], names: &Names) -> Option<String> {
-    let message = capnp::serialize_packed::read_message(datagram, ReaderOptions::new()).ok()?;
-    Some(match message.get_root::<datagram::Reader<'_>>().ok()?.which().ok()? {
-        Which::Ping(_) => "ping".into(),
-        Which::Ack(_) => "ack".into(),
-        Which::Nack(_) => "nack".into(),
+    decode(datagram, |body| match body {
+        Which::Ping(_) => Some("ping".into()),
+        Which::Ack(_) => Some("ack".into()),
+        Which::Nack(_) => Some("nack".into()),
         Which::PingRequest(request) => {
             let id = request.ok()?.get_target().ok()?;
             let target = NodeId(u128::from(id.get_high()) << 64 | u128::from(id.get_low()));
-            format!("ping-req {}", names.of(target))
+            Some(format!("ping-req {}", names.of(target)))
         }
-        _ => return None,
+        _ => None,
     })
 }
 
@@ -194,14 +202,15 @@ pub(super) struct Beat {
 }
 
 pub(super) fn beat(datagram: &[u8]) -> Option<Beat> {
-    let message = capnp::serialize_packed::read_message(datagram, ReaderOptions::new()).ok()?;
-    let (is_request, epoch) = match message.get_root::<datagram::Reader<'_>>().ok()?.which().ok()? {
-        Which::Heartbeat(_) => (true, 0),
-        Which::Support(reply) => (false, reply.ok()?.get_epoch()),
-        Which::Beat(beat) => beat.map(|it| (it.get_sent() > 0, it.get_epoch().into())).ok()?,
-        _ => return None,
-    };
-    Some(Beat { is_request, is_grant: epoch > 0 })
+    decode(datagram, |body| {
+        let (is_request, epoch) = match body {
+            Which::Heartbeat(_) => (true, 0),
+            Which::Support(reply) => (false, reply.ok()?.get_epoch()),
+            Which::Beat(beat) => beat.map(|it| (it.get_sent() > 0, it.get_epoch().into())).ok()?,
+            _ => return None,
+        };
+        Some(Beat { is_request, is_grant: epoch > 0 })
+    })
 }
 
 /// Rows of an offset, two Cap'n Proto words, and their printable characters.
