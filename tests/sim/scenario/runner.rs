@@ -57,12 +57,14 @@ impl<'a> Runner<'a> {
     }
 
     pub(super) fn execute(&mut self, line: &Line) -> Result<(), Error> {
-        if let Some(recording) = &mut self.transcript.recording {
+        // The recording begins only once the cluster has formed.
+        let is_start = matches!(line.step, Step::Start(_));
+        if !is_start && let Some(recording) = &mut self.transcript.recording {
             recording.line(self.world.time.now, line);
         }
         let outcome = self.execute_step(line);
         if let Some(recording) = &mut self.transcript.recording {
-            if matches!(line.step, Step::Start(_)) {
+            if is_start {
                 recording.begin(self.world.time.now);
                 recording.line(self.world.time.now, line);
             }
