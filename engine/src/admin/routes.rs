@@ -24,7 +24,7 @@ use super::reply::{Reply, accept, json, method_not_allowed, problem};
 use super::requests::{AdminRequest, Requests};
 use super::settings::{self, SET_PATH, UNSET_PATH};
 use super::tls::OverTls;
-use super::view::View;
+use super::view::{Diagnostics, View};
 use super::{access, discovery, identity, leave, page, recovery};
 
 pub use crate::deprecated::admin_routes::*;
@@ -155,24 +155,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         // The listener answers its GET and HEAD.
         DEPARTURE_PATH => method_not_allowed("GET, HEAD"),
         "/metrics" => metrics.reply(request.headers()),
-        "/v1/cluster" => {
-            let forecast = Forecast::of(status, &diagnostics);
-            let members = diagnostics.listed_members(status);
-            let mut reply = diagnostics.into_cluster_reply(status);
-            let is_needed = reply.is_capacity_low();
-            // The forecast assumes that every slot has a quorum now.
-            let is_served = reply.cluster.slots_served() == u32::from(Slot::COUNT);
-            reply.survival =
-                forecast.survival().filter(|it| is_served || !it.node.keeps_majorities);
-            reply.growth = forecast.growth().map(|growth| Growth { is_needed, ..growth });
-            reply.hints.extend(metrics.hints());
-            if query == Some(page::OVERVIEW_QUERY) {
-                let (slots, events) = (&status.slots, view.events());
-                json(ok, &page::ClusterWithOverview::new(reply, members, slots, events))
-            } else {
-                json(ok, &reply)
-            }
-        }
+        "/v1/cluster" => handle_cluster(query, status, diagnostics, view, metrics),
         "/v1/cluster/activity" => {
             let has_token = request.extensions().get::<access::TokenRequired>().is_some();
             json(ok, &metrics.activity(status, has_token))
@@ -220,6 +203,29 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/v1/node/slowlog" => json(ok, &metrics.slowlog()),
         _ => return None,
     })
+}
+
+/// Replies with the cluster as this node sees it, and on request with the web page's overview.
+fn handle_cluster(
+    query: Option<&str>,
+    status: &Status,
+    diagnostics: Diagnostics,
+    view: &View,
+    metrics: &Metrics,
+) -> Reply {
+    let forecast = Forecast::of(status, &diagnostics);
+    let overview_members =
+        (query == Some(page::OVERVIEW_QUERY)).then(|| diagnostics.listed_members(status));
+    let mut reply = diagnostics.into_cluster_reply(status);
+    let is_needed = reply.is_capacity_low();
+    // The forecast assumes that every slot has a quorum now.
+    let is_served = reply.cluster.slots_served() == u32::from(Slot::COUNT);
+    reply.survival = forecast.survival().filter(|it| is_served || !it.node.keeps_majorities);
+    reply.growth = forecast.growth().map(|growth| Growth { is_needed, ..growth });
+    reply.hints.extend(metrics.hints());
+    let Some(members) = overview_members else { return json(StatusCode::OK, &reply) };
+    let reply = page::ClusterWithOverview::new(reply, members, &status.slots, view.events());
+    json(StatusCode::OK, &reply)
 }
 
 fn handle_servez(view: &View) -> Reply {
