@@ -92,7 +92,7 @@ impl Narrator {
         };
         let mut steps: Vec<_> = seen.members.iter().filter(is_new).map(describe_member).collect();
         let have_leaders_moved = seen.slots_led != self.last.slots_led;
-        // Leaders return by themselves, some time after a cut has ended.
+        // Leaders also move by themselves, for example away from a slow node.
         if self.change.is_none() && have_leaders_moved && seen.is_led() && self.last.is_led() {
             steps.push("leaders are moving".to_owned());
         }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use piccolo_admin_api::health::ClusterReply;
-use piccolo_admin_api::status::{MemberState, MemberStatus};
+use piccolo_admin_api::health::ExtendedClusterReply;
+use piccolo_admin_api::leaders::{Handover, HandoverReason};
+use piccolo_admin_api::status::{MemberState, MemberStatus, RangeStatus};
 
 use super::Supervisor;
 use crate::cli::dev::input::TargetProcess;
@@ -42,7 +43,11 @@ impl Supervisor<'_> {
     }
 
     /// Prints the news. `views` are the replies of the reachable nodes, if all of them answer.
-    pub(super) fn narrate(&mut self, members: &[MemberStatus], views: Option<&[ClusterReply]>) {
+    pub(super) fn narrate(
+        &mut self,
+        members: &[MemberStatus],
+        views: Option<&[ExtendedClusterReply]>,
+    ) {
         // `piccolo leave --cancel` makes a leaving member alive again.
         for member in members.iter().filter(|member| member.state == MemberState::Alive) {
             if self.narrator.last_state(&member.name) == Some(MemberState::Leaving) {
@@ -96,16 +101,20 @@ impl Supervisor<'_> {
         }
     }
 
-    fn observation(&self, members: &[MemberStatus], views: Option<&[ClusterReply]>) -> Observation {
+    fn observation(
+        &self,
+        members: &[MemberStatus],
+        views: Option<&[ExtendedClusterReply]>,
+    ) -> Observation {
         let members = members.iter().map(|member| (member.name.clone(), member.state)).collect();
         let nodes = || views.into_iter().flatten().filter_map(own_health);
         let slots_left = nodes().map(|node| node.moves.slots_left).sum();
+        let slots_led = nodes().map(|node| (node.name.clone(), node.slots_led)).collect();
         let unsettled_because = match views {
             None => Some("a node does not answer".to_owned()),
             Some([]) => Some("every node is paused or cut off, until `heal`".to_owned()),
-            Some(views) => self.unsettled_because(&members, views, slots_left),
+            Some(views) => self.unsettled_because(&members, views, slots_left, &slots_led),
         };
-        let slots_led = nodes().map(|node| (node.name.clone(), node.slots_led)).collect();
         Observation { members, slots_left, slots_led, unsettled_because }
     }
 
@@ -113,8 +122,9 @@ impl Supervisor<'_> {
     fn unsettled_because(
         &self,
         members: &BTreeMap<String, MemberState>,
-        views: &[ClusterReply],
+        views: &[ExtendedClusterReply],
         slots_left: u32,
+        slots_led: &BTreeMap<String, u32>,
     ) -> Option<String> {
         let (cluster, nodes) = (&*self.cluster, &self.cluster.nodes);
         if slots_left > 0 {
@@ -135,10 +145,10 @@ impl Supervisor<'_> {
                 return Some(format!("{} is starting, stopping or suspected", node.name()));
             }
         }
-        let links_down = || views.iter().flat_map(|view| &view.links_down);
+        let links_down = || views.iter().flat_map(|view| &view.cluster.links_down);
         let is_in_use = |index: usize| cluster.is_reachable(&nodes[index]);
-        let mut cut_links = cluster.cuts.links().filter(|&(a, b)| is_in_use(a) && is_in_use(b));
-        if cut_links.any(|(one, other)| {
+        let cut_links = || cluster.cuts.links().filter(|&(a, b)| is_in_use(a) && is_in_use(b));
+        if cut_links().any(|(one, other)| {
             let ends = [node::name(one), node::name(other)];
             !links_down().any(|link| ends.contains(&link.from) && ends.contains(&link.to))
         }) {
@@ -148,10 +158,22 @@ impl Supervisor<'_> {
         let alive = members.values().filter(|state| **state == MemberState::Alive).count();
         let is_complete = cluster.cuts.links().next().is_none()
             && members.values().all(|it| matches!(it, MemberState::Alive | MemberState::Left));
-        let is_short = |view: &ClusterReply| {
+        let is_short = |view: &ExtendedClusterReply| {
+            let view = &view.cluster;
             !view.ready || alive >= view.copies as usize && view.slots_short_of_copies > 0
         };
-        (is_complete && views.iter().any(is_short)).then(|| "replicas are being copied".into())
+        if is_complete && views.iter().any(is_short) {
+            return Some("replicas are being copied".into());
+        }
+        // Leaders avoid the ends of a cut link until `heal`.
+        if cut_links().next().is_some() {
+            return None;
+        }
+        let Some(ring) = cluster.probe().fetch_ring(&cluster.admin_addresses()) else {
+            return Some("a node does not answer".into());
+        };
+        let handovers = views.iter().flat_map(|view| &view.handovers);
+        awaited_leaders(handovers, &ring.ranges, slots_led)
     }
 
     /// Whether the node is starting, stopping or leaving.
@@ -160,5 +182,74 @@ impl Supervisor<'_> {
         self.starting.contains_key(&target)
             || self.stopping.contains(&target)
             || self.leaving.contains(&node.index)
+    }
+}
+
+/// Why leaders are still to return to one of the nodes in `slots_led`, while no link between those
+/// nodes is cut. Such a return copies no data, so the nodes do not count it as a migration.
+fn awaited_leaders<'a>(
+    handovers: impl IntoIterator<Item = &'a Handover>,
+    target: &[RangeStatus],
+    slots_led: &BTreeMap<String, u32>,
+) -> Option<String> {
+    // The target placement avoids a node for some time after its fault has ended.
+    let is_temporary = |it: &&Handover| {
+        matches!(it.reason, HandoverReason::Link | HandoverReason::Recovering)
+            && slots_led.contains_key(&it.from)
+    };
+    if let Some(handover) = handovers.into_iter().find(is_temporary) {
+        return Some(format!("leaders return to {} after a hold-down", handover.from));
+    }
+    let slots_intended = |name: &String| -> u32 {
+        let ranges = target.iter().filter(|range| range.owners.first() == Some(name));
+        ranges.map(|range| u32::from(range.last - range.first) + 1).sum()
+    };
+    // A node may lead more, in place of an absent one.
+    let (name, _) = slots_led.iter().find(|(name, led)| **led < slots_intended(name))?;
+    Some(format!("leaders are still moving to {name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The result if `a` should lead 10 slots and `b` 6, and `b` leaves others to `a` for `reason`.
+    fn awaited(reason: Option<HandoverReason>, slots_led: &[(&str, u32)]) -> Option<String> {
+        let range = |first, last, owners: [&str; 2]| RangeStatus {
+            first,
+            last,
+            owners: owners.map(str::to_owned).into(),
+        };
+        let target = [range(0, 4, ["b", "a"]), range(5, 14, ["a", "b"]), range(15, 15, ["b", "a"])];
+        let handover = reason.map(|reason| Handover::new("b".into(), reason, 2));
+        let slots_led = slots_led.iter().map(|&(name, led)| (name.to_owned(), led)).collect();
+        awaited_leaders(&handover, &target, &slots_led)
+    }
+
+    #[test]
+    fn leaders_are_awaited_during_the_hold_down_after_a_fault() {
+        for reason in [HandoverReason::Link, HandoverReason::Recovering] {
+            let text = awaited(Some(reason), &[("a", 10), ("b", 6)]);
+            assert_eq!(text.unwrap(), "leaders return to b after a hold-down");
+        }
+    }
+
+    #[test]
+    fn leaders_are_awaited_until_the_last_one_has_returned() {
+        let text = awaited(None, &[("a", 11), ("b", 5)]);
+        assert_eq!(text.unwrap(), "leaders are still moving to b");
+        assert_eq!(awaited(None, &[("a", 10), ("b", 6)]), None);
+    }
+
+    #[test]
+    fn a_lasting_handover_is_not_awaited() {
+        for reason in [HandoverReason::Home, HandoverReason::Load, HandoverReason::Disk] {
+            assert_eq!(awaited(Some(reason), &[("a", 10), ("b", 6)]), None);
+        }
+    }
+
+    #[test]
+    fn the_leaders_of_an_absent_node_are_not_awaited() {
+        assert_eq!(awaited(Some(HandoverReason::Link), &[("a", 16)]), None);
     }
 }
