@@ -3,6 +3,8 @@ use piccolo_admin_api::forecast::{Growth, LeaveForecast};
 use piccolo_admin_api::locator::SharedSlot;
 use piccolo_admin_api::status::{DiskState, LinkDown, RangeStatus, WholeDatabase};
 use piccolo_ring::placement::{Candidate, Placement};
+use piccolo_ring::teams::{TeamRules, Teams};
+use piccolo_ring::workers::Workers;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::locator::KeyGroups;
 
@@ -26,7 +28,12 @@ pub(crate) fn cluster(zones: &str, percent: u64) -> Status {
 }
 
 /// Computes the ring and the nodes' reports for the members.
-fn place(mut status: Status, percent: u64) -> Status {
+fn place(status: Status, percent: u64) -> Status {
+    place_by(status, percent, false)
+}
+
+/// As [`place`]. With teams, the members join in their order.
+fn place_by(mut status: Status, percent: u64, has_teams: bool) -> Status {
     let candidate = |(MemberStatus { name, zone, weight, .. }, index)| Candidate {
         name,
         id: NodeId(index),
@@ -41,7 +48,14 @@ fn place(mut status: Status, percent: u64) -> Status {
         ..NodeHealth::default()
     };
     (status.nodes, status.ring) = (candidates.iter().map(health).collect(), Vec::new());
-    for (slots, owners) in Placement::new(&candidates, status.copies as usize).ranges() {
+    let (replicas, workers, mut teams) = (status.copies as usize, Workers::new(), Teams::new());
+    for count in (1..=candidates.len()).filter(|_| has_teams) {
+        let present = &candidates[..count];
+        let zones = present.iter().map(|it| &it.zone).collect::<BTreeSet<_>>().len();
+        let rules = TeamRules::new(present, replicas, zones, &workers);
+        teams = rules.assign(&Vec::from_iter(present), &[], &teams);
+    }
+    for (slots, owners) in Placement::with_teams(&candidates, replicas, &workers, &teams).ranges() {
         let (first, last) = (slots.start().number(), slots.end().number());
         for owner in owners {
             status.nodes[owner.0 as usize].memory_used_bytes +=
@@ -282,6 +296,25 @@ fn following_the_advice_gains_what_it_has_promised() {
         assert!(gain_percent >= 10, "{zones}: {gain_percent}");
         assert!(
             (gain_percent - 2..gain_percent + 15).contains(&gain),
+            "{zones}: {gain} {gain_percent}"
+        );
+    }
+}
+
+#[test]
+fn the_advice_holds_with_complete_and_incomplete_teams() {
+    let fullest = |it: &Status| it.nodes.iter().map(|it| it.memory_used_bytes).max().unwrap();
+    let teams = |zones: &str| place_by(cluster(zones, 0), 1000, true);
+    let plain = (2..=13).map(|nodes| "-".repeat(nodes));
+    let zoned = ["abc", "abca", "abcabc", "aaab", "abcd", "abcabcabcabc"].map(String::from);
+    for zones in plain.chain(zoned) {
+        let before = teams(&zones);
+        let Growth { nodes, zones: added, gain_percent, .. } = growth(&before);
+        let added: String = added.iter().map(|(zone, count)| zone.repeat(*count)).collect();
+        let after = teams(&format!("{zones}{added:-<nodes$}"));
+        let gain = (100 * fullest(&before) / fullest(&after) - 100) as u32;
+        assert!(
+            gain_percent >= 10 && (gain_percent - 2..gain_percent + 15).contains(&gain),
             "{zones}: {gain} {gain_percent}"
         );
     }
