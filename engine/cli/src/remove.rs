@@ -7,6 +7,7 @@ use clap::Args;
 use piccolo_admin_api::FORCE_REMOVAL_QUERY;
 use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::status::MemberState;
+use piccolo_schema::ids::Slot;
 
 use super::deadline::Deadline;
 use super::error::CliError;
@@ -46,9 +47,9 @@ pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let RemoveFlags { name, force, ask: QueryFlags { admin, output } } = flags;
     let members = || super::members::fetch_all(admin);
     let member = members()?.into_iter().find(|member| member.name == *name);
-    // One of two replicas accepts writes alone while the other does not answer.
-    let may_lose_writes = member.as_ref().is_some_and(|it| it.state == MemberState::Dead)
-        && http::fetch::<ClusterReply>(admin, "/v1/cluster").is_ok_and(|it| it.copies == 2);
+    let is_dead = member.as_ref().is_some_and(|it| it.state == MemberState::Dead);
+    let cluster = http::fetch(admin, "/v1/cluster").ok().filter(|_| is_dead);
+    let warning = cluster.and_then(|cluster| loss_warning(name, &cluster));
     let id = member.map(|member| member.id);
     let mut path = format!("/v1/cluster/members/{}", http::percent_encoded(name.as_bytes()));
     if *force {
@@ -67,16 +68,26 @@ pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
         let timeout = CliError::NotRemoved { name: name.clone(), seconds: REMOVAL_TIMEOUT_SECONDS };
         deadline.pause_or(POLL_INTERVAL, timeout)?;
     }
-    let json = serde_json::json!({ "removed": name });
+    let json = serde_json::json!({ "removed": name, "may_lose_writes": warning.is_some() });
     output.write(out, &json, |out| {
         writeln!(out, "{name} is removed")?;
-        if may_lose_writes {
-            writeln!(
-                out,
-                "warning: with --replicas 2, {name} may have acknowledged writes alone, and those \
-                 are lost: use 3 replicas to prevent that"
-            )?;
-        }
-        Ok(())
+        warning.iter().try_for_each(|text| writeln!(out, "warning: {text}"))
+    })
+}
+
+/// Why removing this dead member may lose acknowledged writes, if it may.
+fn loss_warning(name: &str, cluster: &ClusterReply) -> Option<String> {
+    // One of two replicas accepts writes alone while the other does not answer.
+    if cluster.copies == 2 {
+        return Some(format!(
+            "with --replicas 2, {name} may have acknowledged writes alone, and those are lost: use \
+             3 replicas to prevent that"
+        ));
+    }
+    (cluster.slots_served() < u32::from(Slot::COUNT)).then(|| {
+        format!(
+            "some slots were not served without {name}, so acknowledged writes may be lost: see \
+             `piccolo status` once they are served"
+        )
     })
 }

@@ -266,7 +266,7 @@ fn a_member_that_comes_back_is_not_called_removed() {
         let mut shown = status();
         shown.members[1].id = "id of ben".into();
         shown.members[1].state = MemberState::Dead;
-        shown.majority = false;
+        (shown.majority, shown.slots[0].leader) = (false, Some("anna".into()));
         let (address, _handle, requests, view) = changing_node(shown.clone());
         let reactor = std::thread::spawn(move || {
             while requests.pop().is_none() {
@@ -286,10 +286,11 @@ fn a_member_that_comes_back_is_not_called_removed() {
     }
 }
 
-#[test]
-fn removing_one_of_two_replicas_warns_of_lost_writes() {
+/// The output of removing Ben, who is dead, while `leader` leads every slot.
+fn removal_output(copies: u32, leader: &str, output: Output) -> String {
     let mut shown = status();
-    (shown.copies, shown.members[1].state) = (2, MemberState::Dead);
+    (shown.copies, shown.members[1].state) = (copies, MemberState::Dead);
+    shown.slots[0].leader = Some(leader.into());
     let (address, _handle, requests, view) = changing_node(shown.clone());
     let reactor = std::thread::spawn(move || {
         while requests.pop().is_none() {
@@ -298,11 +299,27 @@ fn removing_one_of_two_replicas_warns_of_lost_writes() {
         shown.members.remove(1);
         view.publish(shown);
     });
-    let ask = query_flags(&address, Output::Table);
+    let ask = query_flags(&address, output);
     let mut out = Vec::new();
     remove::run(&remove::RemoveFlags { name: "ben".into(), force: true, ask }, &mut out).unwrap();
-    assert!(String::from_utf8(out).unwrap().contains("ben may have acknowledged writes alone"));
     reactor.join().unwrap();
+    String::from_utf8(out).unwrap()
+}
+
+#[test]
+fn removing_one_of_two_replicas_warns_of_lost_writes() {
+    let text = removal_output(2, "anna", Output::Table);
+    assert!(text.contains("ben may have acknowledged writes alone"), "{text}");
+}
+
+#[test]
+fn removing_a_member_that_slots_wait_for_warns_of_lost_writes() {
+    for (leader, warns) in [("ben", true), ("anna", false)] {
+        let text = removal_output(3, leader, Output::Table);
+        assert_eq!(text.contains("acknowledged writes may be lost"), warns, "{text}");
+        let json = removal_output(3, leader, Output::Json);
+        assert!(json.contains(&format!(r#""may_lose_writes": {warns}"#)), "{json}");
+    }
 }
 
 #[test]
