@@ -95,6 +95,8 @@ impl Situation<'_> {
                 && !it.details.restarted
                 && !is_loading(&it.status.name)
         });
+        // While no member has been ready, there is no cluster that they could join.
+        let verb = if joining.len() < self.detailed.len() { "joining" } else { "starting" };
         let leaving = self.names(|it| it.status.state == Leaving && !it.details.stopping);
         // A slot that has just got a new leader is in no report, so its replicas are not counted.
         let may_lack_replicas = lacks_replicas
@@ -113,8 +115,8 @@ impl Situation<'_> {
             phrase(&restarted, "has restarted, and is", "have restarted, and are").map(|it| {
                 grade_if(may_lack_replicas).finding(format!("{it} catching up{progress}"))
             }),
-            phrase(&joining, "is joining", "are joining")
-                .map(|it| Grade::Ok.finding(format!("{it}{progress}"))),
+            phrase(&joining, "is", "are")
+                .map(|it| Grade::Ok.finding(format!("{it} {verb}{progress}"))),
             phrase(&leaving, "is leaving", "are leaving")
                 .map(|it| Grade::Ok.finding(format!("{it}{or_stopping}{progress}"))),
         ];

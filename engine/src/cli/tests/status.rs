@@ -467,6 +467,17 @@ fn a_member_that_has_not_reported_yet_is_no_reason_to_add_a_node() {
 }
 
 #[test]
+fn the_creator_of_a_cluster_is_starting_and_not_joining() {
+    let details = MemberDetails { joining: true, ..MemberDetails::default() };
+    let joined = text_with(MemberState::Alive, details, Some(CURRENT), |_, _| {});
+    assert!(joined.contains("* ben is joining\n"), "{joined}");
+    let created = text_with(MemberState::Alive, details, Some(CURRENT), |status, _| {
+        status.members.retain(|member| member.name == "ben");
+    });
+    assert!(created.contains("* ben is starting\n"), "{created}");
+}
+
+#[test]
 fn a_restart_is_degraded_until_the_reports_count_every_slot() {
     let details = MemberDetails { restarted: true, ..MemberDetails::default() };
     for (led, beginning) in [(16384, "OK: "), (16000, "DEGRADED: ben has restarted")] {
