@@ -66,7 +66,7 @@ fn shutdown_safe_stops_one_of_three_nodes_but_not_a_second() {
             .map_or(Ok(()), |_| Err(String::new()))
     });
     let reply = cluster.nodes[1].connect().call(&["SHUTDOWN", "SAFE"]);
-    assert!(reply.error().is_some_and(|it| it.contains("add FORCE")), "{reply:?}");
+    assert!(reply.error().is_some_and(|it| it.contains("or moves, or add FORCE")), "{reply:?}");
 }
 
 #[test]

@@ -20,7 +20,8 @@ const SAVE_NEEDS_DATA_DIR_ERROR: &str =
 const ONLY_COPY_ERROR: &str = "ERR Errors trying to SHUTDOWN. The keys would be lost: this is the \
     only node, and it has no working --data-dir. Add FORCE to stop it anyway";
 const DEGRADED_ERROR: &str = "ERR Errors trying to SHUTDOWN. A member is not alive, or slots lack \
-    replicas or are migrating: wait until `piccolo status` is OK, or add FORCE";
+    replicas or are migrating: wait until `piccolo status` is OK and shows no join, leave or \
+    moves, or add FORCE";
 
 impl ServerCommandCall<'_> {
     /// Asks the node to stop, and closes the connection without a reply. Invalid options get an
