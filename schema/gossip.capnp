@@ -148,6 +148,7 @@ struct Report {
   followed @64 :Bool;      # `piccolo import --follow` reads the changes of the slots that it leads
   rebalancingPace @65 :UInt8; # that its clients tolerate: 1 least to 4 full, 5 idle; 0 if unknown
   stopping @66 :Bool;      # it was told to stop, even during a leave, or to leave urgently
+  lostWrites @67 :Bool;    # it has found in the last 10 minutes that writes may have been lost
 }
 
 struct RelayedReport {

@@ -84,6 +84,10 @@ pub struct ServiceStatus {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_grace_period: bool,
+    /// The members that have found in the last 10 minutes that acknowledged writes may be lost.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost_writes: Vec<String>,
 }
 
 impl Verdict {
@@ -135,10 +139,17 @@ impl Verdict {
             self.findings.insert(outages, Finding { state: Grade::Degraded, text });
             self.state = self.state.max(Grade::Degraded);
         }
-        // A rolling restart during maintenance waits for `OK` after each node.
-        if service.is_read_only {
-            let faults = self.findings.partition_point(|finding| finding.state > Grade::Ok);
-            self.findings.insert(faults, Finding { state: Grade::Ok, text: READ_ONLY.into() });
+        let lost_writes = (!service.lost_writes.is_empty()).then(|| {
+            format!(
+                "acknowledged writes may have been lost in the last 10 minutes: search the log of \
+                 {} for DATA LOST",
+                join_names(&abridged(&service.lost_writes))
+            )
+        });
+        // A rolling restart waits for `OK` after each node, also in maintenance or after a loss.
+        let faults = self.findings.partition_point(|finding| finding.state > Grade::Ok);
+        for text in service.is_read_only.then(|| READ_ONLY.into()).into_iter().chain(lost_writes) {
+            self.findings.insert(faults, Finding { state: Grade::Ok, text });
         }
         let warnings = service.client_limit_warnings.iter().cloned();
         self.findings.extend(warnings.map(|text| Finding { state: Grade::Ok, text }));

@@ -76,6 +76,9 @@ pub struct NodeReport {
     /// Whether it was told to stop, even during a leave, or to leave urgently.
     #[doc(hidden)]
     pub is_stopping: bool,
+    /// Whether it has recently found that acknowledged writes may have been lost.
+    #[doc(hidden)]
+    pub has_lost_writes: bool,
 }
 
 impl NodeReport {
@@ -108,6 +111,7 @@ impl NodeReport {
         to.set_missing_kibibytes(self.missing_kibibytes);
         to.set_rebalancing_pace(self.rebalancing_pace);
         to.set_stopping(self.is_stopping);
+        to.set_lost_writes(self.has_lost_writes);
         to.set_vetoes_workers(self.vetoes_workers);
         if let Some(worker) = &self.worker {
             to.set_worker(worker.as_str());
@@ -144,6 +148,7 @@ impl NodeReport {
             missing_kibibytes: from.get_missing_kibibytes(),
             rebalancing_pace: from.get_rebalancing_pace(),
             is_stopping: from.get_stopping(),
+            has_lost_writes: from.get_lost_writes(),
         }
     }
 }
@@ -215,6 +220,7 @@ pub(crate) mod tests {
             missing_kibibytes: u32::MAX - 1,
             rebalancing_pace: 5,
             is_stopping: true,
+            has_lost_writes: true,
         }
     }
 }

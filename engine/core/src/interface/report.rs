@@ -129,6 +129,8 @@ pub(crate) struct LinkState {
 pub(crate) struct ShardReports {
     reports: Vec<Arc<ShardReport>>,
     pub(crate) memory_bytes: u64,
+    /// How often a slot has lost acknowledged writes, or may have.
+    pub(crate) slots_lost: u64,
     /// The time of the last block that the WAL replay has read.
     pub(crate) wal_time: UnixMillis,
 }
@@ -150,6 +152,7 @@ impl ShardReports {
         Self {
             reports,
             memory_bytes,
+            slots_lost: shared.iter().map(|it| it.slots_lost.get()).sum(),
             wal_time: UnixMillis(shared.first().map_or(0, |it| it.clock().wal_unix_millis.get())),
         }
     }

@@ -28,6 +28,9 @@ const FULL_SERVICE_TIME_MIN: Duration = Duration::from_secs(5);
 /// How long an `OOM` error is reported.
 const OOM_REPORT_TIME: Duration = Duration::from_secs(5);
 
+/// How long a loss of writes is reported: as long as the alert `PiccoloKeysLost` fires.
+const LOSS_REPORT_TIME: Duration = Duration::from_mins(10);
+
 /// What the latest observations say about the service to clients.
 #[derive(Debug, Default)]
 pub(super) struct Service {
@@ -45,6 +48,8 @@ pub(super) struct Service {
     observed_at: Moment,
     oom_errors: u64,
     oom_reported_until: Moment,
+    slots_lost: u64,
+    loss_reported_until: Moment,
 }
 
 impl Service {
@@ -59,6 +64,7 @@ impl Service {
         let mut full = Vec::new();
         for (member, report) in reachable_reports(state, links) {
             status.out_of_memory.extend(report.is_out_of_memory.then(|| member.name.clone()));
+            status.lost_writes.extend(report.has_lost_writes.then(|| member.name.clone()));
             let is_full = report.is_full() || state.members.is_full(member.id);
             full.extend(is_full.then(|| member.name.clone()));
         }
@@ -79,6 +85,10 @@ impl Service {
 
     pub(super) fn has_recent_oom_error(&self) -> bool {
         self.observed_at < self.oom_reported_until
+    }
+
+    pub(super) fn has_recent_loss(&self) -> bool {
+        self.observed_at < self.loss_reported_until
     }
 
     pub(super) fn are_most_slots_unwritable(&self) -> bool {
@@ -139,6 +149,9 @@ impl Service {
         let is_any_full = state.own_report().is_full() || !state.members.full.is_empty();
         if std::mem::replace(&mut self.oom_errors, errors) < errors && is_any_full {
             self.oom_reported_until = now + OOM_REPORT_TIME;
+        }
+        if std::mem::replace(&mut self.slots_lost, shards.slots_lost) < shards.slots_lost {
+            self.loss_reported_until = now + LOSS_REPORT_TIME;
         }
     }
 }

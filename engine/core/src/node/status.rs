@@ -105,6 +105,7 @@ fn is_urgent_report_change(before: &NodeReport, after: &NodeReport) -> bool {
         || (before.worker, before.vetoes_workers) != (after.worker, after.vetoes_workers)
         || before.lacks_vote_space != after.lacks_vote_space
         || before.is_stopping != after.is_stopping
+        || before.has_lost_writes != after.has_lost_writes
         || faults(before) != faults(after)
         || before.home.generation != after.home.generation
         || before.hot_slots.claims != after.hot_slots.claims
@@ -135,6 +136,7 @@ impl Node {
         report.no_tcp = self.links.tcp_down_peers;
         report.no_udp = self.links.udp_down_peers;
         report.is_out_of_memory |= self.service.has_recent_oom_error();
+        report.has_lost_writes = self.service.has_recent_loss();
         report.is_lagging = self.links.has_lagging_shard;
         report.serves_all = self.serves_all_slots();
         report.stalled = self.links.has_stalled_shard;

@@ -69,14 +69,18 @@ fn status_at(world: &mut World, host: usize) -> (Grade, String) {
 }
 
 /// Runs until the cluster settles. Within two more seconds, every node's status must be OK, with no
-/// finding but the one that two replicas always have.
+/// finding but the one that two replicas always have, and that of a loss which was logged.
 fn settle_and_assert_ok(world: &mut World) {
     world.run(2 * SECOND);
     world.settle(120 * SECOND);
     world.run_until("every node says OK and ready", 2 * SECOND, |world| {
         let findings = if world.hosts[0].replicas == 2 { TWO_REPLICAS_WARNING } else { "" };
-        let healthy = (Grade::Ok, findings.to_string());
-        world.running().into_iter().all(|host| status_at(world, host) == healthy)
+        let has_loss = world.log_lines.iter().any(|(_, text)| text.starts_with("DATA LOST"));
+        world.running().into_iter().all(|host| {
+            let (grade, text) = status_at(world, host);
+            let others = text.lines().filter(|it| !(has_loss && it.contains("DATA LOST")));
+            grade == Grade::Ok && others.eq(findings.lines())
+        })
     });
 }
 

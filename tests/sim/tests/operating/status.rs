@@ -42,6 +42,27 @@ fn status_and_readyz_report_a_replica_that_is_catching_up() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn every_node_reports_lost_writes_for_ten_minutes() {
+    for_seeds("every_node_reports_lost_writes_for_ten_minutes", 0..1, |seed| {
+        let mut world = cluster(seed, 4, 3, false);
+        world.history.mark_slots_lost(|_| true);
+        (2..4).for_each(|host| world.kill(host));
+        for host in 2..4 {
+            world.run_until("it is removed", 60 * SECOND, |world| world.remove(0, host).is_ok());
+        }
+        world.run(10 * SECOND);
+        // This node has logged no loss itself.
+        world.start(2, &StartMode::Join(vec![0, 1]));
+        settle_and_assert_ok(&mut world);
+        let reports = |world: &mut World, host| status_at(world, host).1.contains("DATA LOST");
+        assert!((0..3).all(|host| reports(&mut world, host)));
+        world.run(600 * SECOND);
+        assert!((0..3).all(|host| !reports(&mut world, host)));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn counts_are_fresh_after_each_short_cut() {
     let name = "counts_are_fresh_after_each_short_cut";
     for_seeds(name, SEEDS, |seed| {
