@@ -18,11 +18,12 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use piccolo_command::script::ScriptingState;
+use piccolo_schema::time::Moment;
 use piccolo_wal::message::DiskStatus;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::backup::leader::{Backups, tick_backups};
+use crate::shard::features::backup::leader::{Backups, holds_commits, tick_backups};
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::ClientsRequest;
 use crate::shard::features::scripts::leader::LibraryLeases;
@@ -92,7 +93,12 @@ impl Slots {
     /// Must follow the turn's tasks, whose `Stage` steps make the postponed ones due.
     #[inline]
     pub(crate) fn serve_postponed_steps(&mut self, env: &mut ShardEnv) {
-        while let Some(step) = self.participants.postponed_steps.take_due(env.context.now.moment) {
+        let (postponed, now) = (&mut self.participants.postponed_steps, env.context.now.moment);
+        // A backup's cut holds every `Stage` until these steps have run.
+        if postponed.deadline() != Moment::NEVER && holds_commits(&self.replicas) {
+            postponed.make_due(now);
+        }
+        while let Some(step) = self.participants.postponed_steps.take_due(now) {
             self.serve(env, &SlotWorkRequest { head: step.head, body: &step.body }, step.requester);
         }
     }

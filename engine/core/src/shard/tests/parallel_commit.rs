@@ -266,6 +266,31 @@ fn a_hold_waits_for_a_staged_transaction_and_lets_it_finish() {
 }
 
 #[test]
+fn a_hold_waits_only_for_fsyncs_and_for_no_postponed_step() {
+    let cluster = &mut everysec();
+    let at_both_leaders = |cluster: &mut Cluster, operation| {
+        ["b", "k"].map(|key| backup::request(cluster, key, operation).pending)
+    };
+    at_both_leaders(cluster, Read);
+    exec(cluster, A, &["INCR k", "INCR a"]);
+    fsync(cluster, ALL);
+    assert_eq!(at_both_leaders(cluster, Hold), [0, 1]);
+    (0..3).for_each(|_| fsync(cluster, ALL));
+    assert_eq!(at_both_leaders(cluster, Hold), [0, 0]);
+}
+
+#[test]
+fn a_postponed_step_does_not_wait_for_the_next_tick() {
+    let cluster = &mut everysec();
+    exec(cluster, A, &["INCR k", "INCR a"]);
+    (0..3).for_each(|_| fsync(cluster, ALL));
+    // The timers of the commit end sooner.
+    cluster.wait(Duration::from_millis(20));
+    let shard = cluster.shard(A);
+    assert_eq!(shard.deadline().since(shard.env.context.now.moment), Duration::from_millis(5));
+}
+
+#[test]
 fn a_hold_delays_staging_and_so_the_reply() {
     let cluster = &mut everysec();
     for operation in [Read, Hold] {

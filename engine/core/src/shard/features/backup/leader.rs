@@ -208,7 +208,7 @@ fn tables_of(replicas: &Replicas, slot: Slot) -> &Tables {
     &replicas.local_slots[replicas.slot_index(slot)].table
 }
 
-fn holds_commits(replicas: &Replicas) -> bool {
+pub(crate) fn holds_commits(replicas: &Replicas) -> bool {
     replicas.observers.captures.iter().any(|capture| capture.cut.holds_commits())
 }
 

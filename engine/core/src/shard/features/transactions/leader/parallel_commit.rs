@@ -143,7 +143,7 @@ impl Participant<'_> {
     /// Under `everysec`, an intent is answered like a SET, while its fsyncs are under way.
     fn vote_for_intent(&mut self) -> Vote {
         let Self { participants, replicas, env, slot_index, .. } = self;
-        participants.postponed_steps.on_stage(env.context.now.moment);
+        participants.postponed_steps.make_due(env.context.now.moment);
         let policy = replicas.feed.disk.as_ref().map(|disk| disk.wal.policy);
         if policy != Some(SyncPolicy::EverySecond) || env.context.settings.acks != Acks::Majority {
             return (Done, Durability::Synced);
