@@ -14,6 +14,8 @@ use piccolo_schema::time::Moment;
 use super::table::PendingTable;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::work::{DEADLINE, SlotRequestHeader, extra_timeout};
+use crate::shard::protocol::Kind;
+use crate::shard::protocol::step::Step;
 use crate::shard::replicas::routes::Destination;
 
 /// Delay before a parked request is retried.
@@ -73,6 +75,12 @@ impl PendingRequest {
             drift_micros: 0,
             scan_count: 0,
         }
+    }
+
+    /// Such a request keeps no later one waiting, because its client waits for it, and a sequence
+    /// has its own order. Its batch could otherwise not reach the slot's next leader.
+    fn is_submission(&self) -> bool {
+        self.head.kind == Kind::Step && matches!(Step::decode(&self.body), Some(Step::Submit(_)))
     }
 
     /// The link on which it was sent, if it went to a peer.
@@ -275,6 +283,7 @@ impl Requests {
                 && !request.is_running
                 && request.incoming_reply.is_none()
                 && slots.binary_search(&request.head.slot).is_ok()
+                && !request.is_submission()
             {
                 paths.record(request.head.slot, request.seq, (to, request.head.redirect_round));
             }

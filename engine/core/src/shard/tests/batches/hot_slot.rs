@@ -185,6 +185,25 @@ fn a_member_whose_slot_has_no_leader_fails_alone() {
 }
 
 #[test]
+fn a_batch_follows_its_slot_to_a_new_leader_although_a_member_is_of_its_own_node() {
+    let mut cluster = cluster();
+    let shard = cluster.shard(A);
+    let now = shard.env.context.now.moment;
+    shard.clients.hot_slots.update(slot_of(b"k"), &[slot_of(b"k")], now, now + HOT_TIME);
+    cluster.pause(replies(C, A));
+    let clients = [(); 2].map(|()| begin(&mut cluster, A, "<INCR k; INCR b>"));
+    settle(&mut cluster);
+    // The batch's next step waits for the transfer, and is then redirected.
+    cluster.pause(requests(A, B));
+    cluster.step(A, piccolo_ring::group::Step::Transfer(B));
+    cluster.unpause(replies(C, A));
+    settle(&mut cluster);
+    cluster.unpause(requests(A, B));
+    wait_millis(&mut cluster, 200);
+    assert_eq!(clients.map(|client| results(&mut cluster, client)), ["*2 :1 :1", "*2 :2 :2"]);
+}
+
+#[test]
 fn a_watch_sees_the_writes_of_earlier_members() {
     let mut cluster = cluster();
     let keys = ["a", "a", "b", "c"];
