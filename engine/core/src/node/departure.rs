@@ -47,6 +47,8 @@ pub(super) struct DepartureState {
     pub(super) pops_paused_at: Option<Moment>,
     /// The pops have been paused for [`POPS_OVERDUE_AFTER`].
     are_pops_overdue: bool,
+    /// The shards coordinate transactions that were submitted to them.
+    pub(super) has_submissions: bool,
 }
 
 impl DepartureState {
@@ -181,7 +183,9 @@ impl Node {
         self.pause_pops(now, is_drained || is_last || self.leave.is_drain_slow);
         // Only a member can open links, which it needs to put popped elements back.
         let have_pops_ended = self.state.shard_totals.popping_shards == 0;
-        if self.state.has_resigned(is_drained && have_pops_ended, now) {
+        // The others close their links to a node that has left, which would lose its answers.
+        let is_done = is_drained && have_pops_ended && !self.leave.has_submissions;
+        if self.state.has_resigned(is_done, now) {
             self.depart(now);
         } else if is_last && (have_pops_ended || !self.has_dead_member()) {
             self.depart_as_last_member(now);

@@ -368,9 +368,13 @@ impl SharedCounters {
     pub fn unfinished_work(&self) -> u64 {
         self.connections.get()
             + self.messaging.unfinished_pops.get()
-            + self.transactions.hot_slots.get()
-            + self.transactions.forwarded.get()
+            + self.submission_count()
             + self.transactions.unfinished.get()
+    }
+
+    /// The queues of batches, and the forwarded transactions, for which other nodes may wait.
+    pub(crate) fn submission_count(&self) -> u64 {
+        self.transactions.hot_slots.get() + self.transactions.forwarded.get()
     }
 
     /// The node's users, if these are the counters of its first shard.

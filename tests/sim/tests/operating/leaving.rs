@@ -62,6 +62,25 @@ fn a_node_without_slots_stays_a_member_until_its_shards_have_finished_their_pops
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_node_without_slots_stays_a_member_while_it_coordinates_for_other_nodes() {
+    let name = "a_node_without_slots_stays_a_member_while_it_coordinates_for_other_nodes";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster(seed, 2, 1, false);
+        world.instance(0).shared[0].transactions.forwarded.set(1);
+        world.leave(0);
+        world.run(SECOND / 10);
+        world.run_until("the slots have migrated", 60 * SECOND, |world| {
+            world.instance(0).node.departure().is_some_and(|departure| departure.slots_left == 0)
+        });
+        world.run(4 * SECOND);
+        assert!(world.stops.is_empty(), "{:?}", world.stops);
+        world.instance(0).shared[0].transactions.forwarded.set(0);
+        assert!(outcome(&mut world, 0).is_some_and(|departure| departure.finished));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_stopping_node_whose_peers_are_dead_waits_for_its_pops() {
     for_seeds("a_stopping_node_whose_peers_are_dead_waits_for_its_pops", SEEDS, |seed| {
         let mut world = cluster(seed, 2, 1, false);
