@@ -47,11 +47,10 @@ mod values;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use piccolo_command::cross_slot::CrossSlotPlan;
+use piccolo_command::cross_slot::{self, CrossSlotPlan};
 use piccolo_command::script::gauges::ScriptOrigin;
 use piccolo_command::script::{Caller, CrossSlotScripts};
 use piccolo_command::spec::Flags;
-use piccolo_command::{Place, cross_slot};
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
@@ -129,10 +128,7 @@ impl<'a> Program<'a> {
     }
 
     fn scripts(&self) -> impl Iterator<Item = &'a QueuedCommand> {
-        self.commands
-            .iter()
-            .copied()
-            .filter(|queued| matches!(queued.command.place, Place::Script(_)))
+        self.commands.iter().copied().filter(|queued| queued.is_script())
     }
 
     fn calls_function(&self) -> bool {
@@ -268,7 +264,7 @@ pub(crate) fn shared_slot<'a>(
 
 /// Whether a command runs in one slot, and is no script.
 pub(crate) fn is_single_slot_command(locator: &Locator, queued: &QueuedCommand) -> bool {
-    only_slot(locator, queued).is_some() && !matches!(queued.command.place, Place::Script(_))
+    only_slot(locator, queued).is_some() && !queued.is_script()
 }
 
 /// The request that runs one queued command in `slot`.

@@ -93,7 +93,7 @@ impl Member {
     }
 
     pub(super) fn script(&self) -> Option<&QueuedCommand> {
-        self.commands.first().filter(|queued| matches!(queued.command.place, Place::Script(_)))
+        self.commands.first().filter(|queued| queued.is_script())
     }
 
     pub(super) fn bytes(&self) -> usize {

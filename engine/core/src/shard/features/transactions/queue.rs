@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use piccolo_command::Command;
+use piccolo_command::{Command, Place};
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
@@ -41,6 +41,10 @@ pub(crate) struct QueuedCommand {
 impl QueuedCommand {
     pub(crate) fn with_args<R>(&self, use_args: impl FnOnce(&Args<'_>) -> R) -> R {
         with_args(&self.encoded_resp, use_args).expect("a queued command is complete")
+    }
+
+    pub(crate) fn is_script(&self) -> bool {
+        matches!(self.command.place, Place::Script(_))
     }
 }
 

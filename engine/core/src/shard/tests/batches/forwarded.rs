@@ -13,9 +13,9 @@ use crate::shard::tests::cluster::{A, B, C, Cluster, Connection, replies, reques
 const TEN_CALLS: &str = "EVAL for\ti=1,10\tdo\tredis.call('INCR',KEYS[1+i%2])end\treturn(1) 2 a b";
 /// Waits for a slot without a leader.
 const STALLED: &str = "EVAL redis.call('INCR','a')return(redis.call('INCR','x')) 2 a b";
-/// Runs at `C`, and takes 30 round trips to `A`: a MULTI guesses no reply after its own COPY.
-const LONG: &str =
-    "<COPY a b; EVAL for\ti=1,30\tdo\tlocal\tn=redis.call('INCR','k')end\treturn(1) 2 a b>";
+/// Runs at `C`, and takes 30 round trips to `A`: a MULTI guesses no reply after a script in one
+/// slot.
+const LONG: &str = "<EVAL return(0) 1 a; EVAL for\ti=1,30\tdo\tlocal\tn=redis.call('INCR','k')end\treturn(1) 2 a b>";
 
 /// Sends [`LONG`] to `B`, whose requests time out after a second.
 fn begin_long_script() -> (Cluster, Connection) {
@@ -73,9 +73,10 @@ fn a_forwarded_transaction_whose_answer_is_lost_is_not_repeated() {
 
 #[test]
 fn a_forwarded_script_goes_back_before_its_sender_times_out() {
-    // A round of guesses has a time limit of its own, and a MULTI guesses nothing after its COPY.
-    for (script, reply) in [(STALLED.into(), ":1"), (format!("<COPY a b; {STALLED}>"), "*2 :0 :1")]
-    {
+    // A round of guesses has a time limit of its own. A MULTI guesses nothing after a script in one
+    // slot.
+    let without_guesses = format!("<EVAL return(0) 1 a; {STALLED}>");
+    for (script, reply) in [(STALLED.into(), ":1"), (without_guesses, "*2 :0 :1")] {
         let mut cluster = cluster();
         cluster.shard(B).clients.forwarder.set_leader_wait(Duration::from_secs(1));
         let client = begin(&mut cluster, B, &script);

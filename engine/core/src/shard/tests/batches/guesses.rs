@@ -76,6 +76,47 @@ fn a_long_loop_whose_calls_depend_on_pops_keeps_guessing() {
 }
 
 #[test]
+fn a_short_loop_of_pops_does_not_spend_what_a_long_one_has_saved() {
+    let mut cluster = cluster();
+    let line = "EVAL while(redis.call('LPOP','k'))do\tend 2 k a";
+    let mut guesses_for = |element_count: usize| {
+        run(&mut cluster, A, &format!("RPUSH k{}", " x".repeat(element_count)));
+        let before = cluster.shard(B).clients.guesses.count;
+        let client = begin(&mut cluster, B, line);
+        (0..50).for_each(|_| settle(&mut cluster));
+        assert_eq!(results(&mut cluster, client), "$-1");
+        assert_eq!(run(&mut cluster, A, "LLEN k"), ":0");
+        cluster.shard(B).clients.guesses.count - before
+    };
+    guesses_for(2000);
+    let count = guesses_for(3);
+    assert!(count < 200, "{count} guesses");
+}
+
+#[test]
+fn a_script_guesses_after_any_earlier_command_that_has_needed_steps() {
+    let mut cluster = cluster();
+    let increments = "for\ti=1,50\tdo\tn=redis.call('INCR','k')end\treturn(n)";
+    let rename = "redis.call('SET','a',1)redis.call('RENAME','a','{k}b')";
+    let mut last = 0;
+    for (first, before_loop) in [
+        ("RENAME a {k}b", ""),
+        ("EVAL redis.call('GET','k') 2 k a", rename),
+        (&format!("EVAL {rename} 2 k a"), rename),
+    ] {
+        run(&mut cluster, A, "SET a 1");
+        let before = gauges(&mut cluster, B).rounds.get();
+        let script = format!("EVAL local\tn\t{before_loop}{increments} 2 k a");
+        let lines = format!("MULTI; INCR k; {first}; INCR k; {script}; EXEC");
+        last += 52;
+        let replies = run(&mut cluster, B, &lines);
+        assert!(replies.ends_with(&format!(":{} :{last}", last - 50)), "{first}: {replies}");
+        let rounds = gauges(&mut cluster, B).rounds.get() - before;
+        assert!(rounds <= 25, "{first}: {rounds} rounds");
+    }
+}
+
+#[test]
 fn slow_calls_are_divided_among_several_steps() {
     let mut cluster = cluster();
     cluster.shard(A).slots.scripts.timer.time_limit.clock = Some(slow_clock::<1>);

@@ -19,7 +19,7 @@ const UNPUBLISHED_ERROR: &str =
     "UNKNOWN the transaction or script was executed, but its messages may not have been published";
 
 /// The replies, messages and read keys of an attempt's commands so far.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Executed {
     /// One for each command so far. That of a PUBLISH is empty until it is published.
     replies: Vec<Vec<u8>>,

@@ -1,10 +1,9 @@
 //! Executes the commands of a transaction in their order, under the locks of an attempt.
 
-use piccolo_command::Place;
 use piccolo_schema::lender::Lender;
 
-use super::attempt::RunOptions;
-use super::attempt::{Attempt, AttemptError};
+use super::attempt::pass::Mode;
+use super::attempt::{Attempt, AttemptError, RunOptions};
 use super::commands::Call;
 use super::executed::Executed;
 use super::{
@@ -12,7 +11,7 @@ use super::{
     is_single_slot_command, on_copies, only_slot,
 };
 use crate::shard::features::transactions::per_slot::PerSlot;
-use crate::shard::features::transactions::queue::QueuedCommand;
+use crate::shard::features::transactions::queue::{QueuedCommand, WatchedKey};
 use crate::shard::protocol::failure::{Cause, Failure};
 use crate::shard::protocol::step::StepAnswer;
 
@@ -43,37 +42,61 @@ impl Coordinator {
     ) -> Result<Executed, AttemptError> {
         let mut executed = Executed::default();
         let (mut rest, mut watched) = (&program.commands[..], program.watched);
-        if let Some(result) = attempt.final_result_before_script() {
-            let is_script =
-                |queued: &&QueuedCommand| matches!(queued.command.place, Place::Script(_));
-            (executed, rest, watched) =
-                (result, &rest[rest.iter().position(is_script).unwrap_or(0)..], &[]);
-        }
-        let options = RunOptions::for_client(self.resp3);
+        // Only a command that a script follows joins the history.
+        let after_scripts = rest.iter().rev().position(|queued| queued.is_script());
+        let has_script = |rest: &[_]| after_scripts.is_some_and(|count| count < rest.len());
+        let is_simple = |queued: &&&QueuedCommand| {
+            is_single_slot_command(&self.locator, queued) || is_publish(queued)
+        };
         loop {
             let round;
-            (round, rest) = rest.split_at(
-                rest.iter()
-                    .take_while(|queued| {
-                        is_single_slot_command(&self.locator, queued) || is_publish(queued)
-                    })
-                    .count(),
-            );
-            let simple: Vec<_> =
-                round.iter().copied().filter(|queued| !is_publish(queued)).collect();
-            let per_slot = PerSlot::new(std::mem::take(&mut watched), &simple);
-            let answers = attempt.run(per_slot.requests(), options).await?;
-            let replies = per_slot.replies(&answers).map_err(Failure::of_transaction)?;
-            executed.add_round(round, replies);
+            (round, rest) = rest.split_at(rest.iter().take_while(is_simple).count());
+            let watched = std::mem::take(&mut watched);
+            self.run_round(attempt, round, watched, has_script(rest), &mut executed).await?;
             if executed.reply_bytes > self.reply_bytes_max {
                 return Err(Cause::Command.with(REPLIES_TOO_LONG_ERROR).into());
             }
             let Some(queued) = rest.split_off_first() else { break };
-            let reply =
-                self.run_script_or_multi_slot(attempt, program, queued, &mut executed).await?;
+            let reply = self
+                .run_script_or_multi_slot(attempt, program, queued, has_script(rest), &mut executed)
+                .await?;
             executed.add(reply);
+            if queued.is_script() && !has_script(rest) {
+                // This fails if the scripts have left out a final call.
+                attempt.repeat_final_call(None).await?;
+            }
         }
         Ok(executed)
+    }
+
+    /// Checks the watched keys, and runs commands that each have one slot or publish.
+    async fn run_round(
+        &self,
+        attempt: &mut Attempt,
+        round: &[&QueuedCommand],
+        watched: &[WatchedKey],
+        has_history: bool,
+        executed: &mut Executed,
+    ) -> Result<(), AttemptError> {
+        let simple: Vec<_> = round.iter().copied().filter(|queued| !is_publish(queued)).collect();
+        if has_history && attempt.pass.member().history.is_repeating() {
+            let mut replies = Vec::new();
+            for _ in &simple {
+                replies.extend(attempt.repeat_final_call(None).await?);
+            }
+            debug_assert_eq!(replies.len(), simple.len(), "a round becomes final as a whole");
+            executed.add_round(round, replies.iter().map(Vec::as_slice).collect());
+            return Ok(());
+        }
+        let guesses = attempt.pass.mode() == Mode::Guesses;
+        let per_slot = PerSlot::new(watched, &simple);
+        let answers = attempt.run(per_slot.requests(), RunOptions::for_client(self.resp3)).await?;
+        let replies = per_slot.replies(&answers).map_err(Failure::of_transaction)?;
+        if guesses && has_history {
+            attempt.pass.add_to_history(replies.iter().map(|reply| (None, *reply)));
+        }
+        executed.add_round(round, replies);
+        Ok(())
     }
 
     /// Runs a script, or a command on several slots. A script is first tried in its slot.
@@ -82,6 +105,7 @@ impl Coordinator {
         attempt: &mut Attempt,
         program: &Program<'_>,
         queued: &QueuedCommand,
+        has_history: bool,
         executed: &mut Executed,
     ) -> Result<Vec<u8>, AttemptError> {
         let options = RunOptions::for_client(self.resp3);
@@ -98,18 +122,22 @@ impl Coordinator {
         }
         let (command, database) = (queued.command, queued.database);
         let args = queued.with_args(|args| args.owned(&Lender::default()));
+        let guesses = attempt.pass.mode() == Mode::Guesses;
         let mut call =
             Call { coordinator: self, attempt, command, args: args.args(), database, options };
-        match command.place {
-            Place::Script(_) => {
-                let is_first = program.script().is_some_and(|first| std::ptr::eq(first, queued));
-                if is_first {
-                    call.attempt.keep_result_before_script(executed);
-                }
-                call.run_script(executed, is_first).await
-            }
-            _ if !program.is_exec => call.run_as(call.plan(true)).await,
-            _ => call.run().await,
+        if queued.is_script() {
+            return call.run_script(executed).await;
         }
+        if !program.is_exec {
+            return call.run_as(call.plan(true)).await;
+        }
+        if has_history && let Some(reply) = call.attempt.repeat_final_call(None).await? {
+            return Ok(reply);
+        }
+        let reply = call.run().await?;
+        if guesses && has_history {
+            attempt.pass.add_to_history([(None, &reply[..])]);
+        }
+        Ok(reply)
     }
 }

@@ -5,8 +5,6 @@
 
 use std::time::Duration;
 
-use piccolo_command::Place;
-
 use super::attempt::AttemptError;
 use super::retries::EarlierAttempts;
 use super::{Coordinator, Program};
@@ -175,7 +173,7 @@ pub(super) fn is_write_for_pause(program: &Program<'_>) -> bool {
         }) == Ok(true)
     };
     program.commands.iter().any(|queued| {
-        let is_script = matches!(queued.command.place, Place::Script(_));
+        let is_script = queued.is_script();
         queued.command.is_write() && !(is_script && declares_no_writes(queued))
     })
 }

@@ -64,7 +64,8 @@ pub(crate) struct Guesses {
     replies: BTreeMap<CallSite, SharedReply>,
     /// What the last call of each script has left of its budget.
     credits: BTreeMap<ScriptId, Cost>,
-    count: usize,
+    /// How many replies it has guessed.
+    pub(crate) count: usize,
 }
 
 impl Guesses {

@@ -25,6 +25,10 @@ pub(super) const BYTES_MAX: usize = 32 << 20;
 pub(super) const CALL_OVERHEAD_BYTES: usize = 128;
 /// A guess looks so many calls back for the previous turn of a loop.
 const LOOP_CALLS_MAX: usize = 16;
+/// A loop is assumed to go on for this many calls, and this many more for each needed call. With
+/// only the budget as its limit, a short loop would use up what a long one has saved.
+const LOOP_GUESSES_MIN: usize = 128;
+const LOOP_GUESSES_PER_NEEDED_CALL: usize = 8;
 
 /// How a member gets the replies that are not known yet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -285,7 +289,8 @@ impl Pass {
             reply.clone()
         } else {
             made.site = self.running.script.as_ref().and_then(|script| script.site_of(&made.call));
-            match reply_in_loop(earlier, &made.call) {
+            let loop_end = LOOP_GUESSES_MIN + LOOP_GUESSES_PER_NEEDED_CALL * run.needed_count;
+            match reply_in_loop(earlier, &made.call).filter(|_| number < loop_end) {
                 Some(reply) => guess(None, &made.call, Some(reply.clone())),
                 None => guess(made.site, &made.call, similar_reply(earlier, &made.call).cloned()),
             }
@@ -298,16 +303,23 @@ impl Pass {
         reply
     }
 
-    /// Keeps a call that the running script has made while guessing. If the call has needed steps,
-    /// it is final, and the script guesses again.
-    pub(crate) fn add_to_history(&mut self, call: ScriptCall, reply: &[u8]) {
-        let run = &mut self.members[self.current];
-        if run.history.add(call, reply) && run.mode == Mode::Steps {
+    /// Keeps calls that the running member has made at once while guessing. If they have needed
+    /// steps, they are final, and the member guesses again.
+    pub(crate) fn add_to_history<'a>(
+        &mut self,
+        calls: impl IntoIterator<Item = (Option<ScriptCall>, &'a [u8])>,
+    ) {
+        let (run, mut is_kept, mut bytes) = (&mut self.members[self.current], false, 0);
+        for (call, reply) in calls {
+            is_kept = run.history.add(call, reply);
+            bytes += reply.len();
+        }
+        if is_kept && run.mode == Mode::Steps {
             Path::GuessesAfterSteps.count();
             run.history.make_final();
             (run.mode, run.needed_count) = (Mode::Guesses, 0);
             // A listing of many keys thus pays for the calls on them.
-            let (route, bytes) = (Route::OwnStep, reply.len());
+            let route = Route::OwnStep;
             run.budget.earn(&NeededCall { route, bytes, locks_slot: false, is_first_write: false });
         }
     }

@@ -39,9 +39,6 @@ const CALLS_BEFORE_DEFERRING: Threshold = Threshold { normal: 16, low: 1 };
 /// The state of one run of a script.
 #[derive(Default)]
 struct Run {
-    /// It is its member's first script, so it can guess again after a call that needs steps. To
-    /// repeat a later one, the earlier scripts would need histories too.
-    has_history: bool,
     call_count: usize,
     sweep_count: usize,
     deferred: DeferredCalls,
@@ -49,11 +46,7 @@ struct Run {
 
 impl Call<'_> {
     /// Runs EVAL, and adds what it publishes and reads to `executed`.
-    pub(in super::super) async fn run_script(
-        &mut self,
-        executed: &mut Executed,
-        has_history: bool,
-    ) -> Outcome {
+    pub(in super::super) async fn run_script(&mut self, executed: &mut Executed) -> Outcome {
         let Self { coordinator, command, ref args, database, options, .. } = *self;
         let resp3 = options.format.resp3;
         let mut script =
@@ -64,8 +57,7 @@ impl Call<'_> {
         let keys = ScriptKeys::new(coordinator.hasher, coordinator.scripts.user_name(), args);
         let credit = with_clients(|clients, _, _| clients.guesses.credit_of(&keys));
         self.attempt.pass.begin_script(keys, credit);
-        let run = Run { has_history, ..Run::default() };
-        let outcome = self.continue_script(&mut script, run, executed).await;
+        let outcome = self.continue_script(&mut script, executed).await;
         self.attempt.pass.end_script();
         script.recycle();
         outcome
@@ -75,11 +67,11 @@ impl Call<'_> {
     async fn continue_script(
         &mut self,
         script: &mut CrossSlotScript,
-        mut run: Run,
         executed: &mut Executed,
     ) -> Outcome {
         task::drop_answers();
-        let (started_at, mut reply) = (task::now().moment, None::<Vec<u8>>);
+        let (started_at, mut run, mut reply) =
+            (task::now().moment, Run::default(), None::<Vec<u8>>);
         loop {
             // The script gets the reply to its last call, and runs until its next one.
             let progress = resume(&mut self.attempt.pass, script, reply.as_deref(), run.call_count);
@@ -87,9 +79,6 @@ impl Call<'_> {
                 ScriptProgress::Called(call) => call,
                 ScriptProgress::Aborted(error) => return Err(Failure::of_command(error).into()),
                 ScriptProgress::Finished(reply, published) => {
-                    if run.has_history {
-                        self.attempt.repeat_final_call(run.call_count, None).await?;
-                    }
                     run.deferred.send(self.attempt).await?;
                     executed.messages.extend(published);
                     return Ok(reply);
@@ -142,12 +131,10 @@ impl Call<'_> {
     ) -> Outcome {
         let (coordinator, attempt) = (self.coordinator, &mut *self.attempt);
         let ScriptCall { command, database, resp3, ignores_memory, .. } = call;
-        let (args, number) = (call.args.args(), run.call_count);
+        let args = call.args.args();
         run.call_count += 1;
         run.sweep_count += usize::from(matches!(command.place, Place::Sweep(_)));
-        if run.has_history
-            && let Some(reply) = attempt.repeat_final_call(number, Some(&call)).await?
-        {
+        if let Some(reply) = attempt.repeat_final_call(Some(&call)).await? {
             return Ok(reply);
         }
 
@@ -173,8 +160,8 @@ impl Call<'_> {
             Place::Sweep(sweep) => inner.sweep(sweep, run.sweep_count).await?,
             _ => inner.run().await?,
         };
-        if guesses && run.has_history {
-            attempt.pass.add_to_history(call, &reply);
+        if guesses {
+            attempt.pass.add_to_history([(Some(call), &reply[..])]);
         }
         Ok(reply)
     }
