@@ -15,7 +15,8 @@ const TEN_CALLS: &str = "EVAL for\ti=1,10\tdo\tredis.call('INCR',KEYS[1+i%2])end
 const STALLED: &str = "EVAL redis.call('INCR','a')return(redis.call('INCR','x')) 2 a b";
 /// Runs at `C`, and takes 30 round trips to `A`: a MULTI guesses no reply after a script in one
 /// slot.
-const LONG: &str = "<EVAL return(0) 1 a; EVAL for\ti=1,30\tdo\tlocal\tn=redis.call('INCR','k')end\treturn(1) 2 a b>";
+const LONG: &str = "<EVAL return(0) 1 a; \
+    EVAL for\ti=1,30\tdo\tlocal\tn=redis.call('INCR','k')end\treturn(1) 2 a b>";
 
 /// Sends [`LONG`] to `B`, whose requests time out after a second.
 fn begin_long_script() -> (Cluster, Connection) {

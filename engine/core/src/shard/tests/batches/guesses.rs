@@ -117,6 +117,27 @@ fn a_script_guesses_after_any_earlier_command_that_has_needed_steps() {
 }
 
 #[test]
+fn a_later_script_does_not_get_the_final_call_that_an_earlier_one_has_left_out() {
+    let mut cluster = cluster();
+    // The address of a table differs between runs, and the increments cause a second run.
+    let rename = "redis.call('RENAME','a','{k}b')";
+    let sometimes = format!(
+        "if\ttonumber(redis.sha1hex(tostring({{}})):sub(1,1),16)%2==0\tthen\t{rename}\
+        redis.call('INCR','k')end"
+    );
+    let lines = format!(
+        "MULTI; EVAL {sometimes} 2 k a; EVAL redis.call('SET','a','new') 1 a; \
+        EVAL {rename} 2 k a; EXEC"
+    );
+    for _ in 0..40 {
+        run(&mut cluster, A, "SET a old");
+        let replies = run(&mut cluster, B, &lines);
+        assert!(replies.ends_with("*3 $-1 $-1 $-1"), "{replies}");
+        assert_eq!(run(&mut cluster, A, "MGET a {k}b"), "*2 $-1 $3 new");
+    }
+}
+
+#[test]
 fn slow_calls_are_divided_among_several_steps() {
     let mut cluster = cluster();
     cluster.shard(A).slots.scripts.timer.time_limit.clock = Some(slow_clock::<1>);

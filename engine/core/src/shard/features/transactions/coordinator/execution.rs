@@ -34,7 +34,8 @@ impl Coordinator {
     }
 
     /// Executes the program in its slots. Consecutive commands on single slots are sent at once,
-    /// and the watched keys are checked with the first of them.
+    /// and the watched keys are checked with the first of them. [Passes](super::passes) call this
+    /// again after a wrong guess, and the final calls then get their replies from the history.
     async fn run_in_slots(
         &self,
         attempt: &mut Attempt,
@@ -43,49 +44,52 @@ impl Coordinator {
         let mut executed = Executed::default();
         let (mut rest, mut watched) = (&program.commands[..], program.watched);
         // Only a command that a script follows joins the history.
-        let after_scripts = rest.iter().rev().position(|queued| queued.is_script());
-        let has_script = |rest: &[_]| after_scripts.is_some_and(|count| count < rest.len());
+        let count_after_scripts = rest.iter().rev().position(|queued| queued.is_script());
+        let has_history = |rest: &[_]| count_after_scripts.is_some_and(|count| count < rest.len());
         let is_simple = |queued: &&&QueuedCommand| {
             is_single_slot_command(&self.locator, queued) || is_publish(queued)
         };
         loop {
-            let round;
-            (round, rest) = rest.split_at(rest.iter().take_while(is_simple).count());
+            let simple;
+            (simple, rest) = rest.split_at(rest.iter().take_while(is_simple).count());
             let watched = std::mem::take(&mut watched);
-            self.run_round(attempt, round, watched, has_script(rest), &mut executed).await?;
+            self.run_simple(attempt, simple, watched, has_history(rest), &mut executed).await?;
             if executed.reply_bytes > self.reply_bytes_max {
                 return Err(Cause::Command.with(REPLIES_TOO_LONG_ERROR).into());
             }
             let Some(queued) = rest.split_off_first() else { break };
             let reply = self
-                .run_script_or_multi_slot(attempt, program, queued, has_script(rest), &mut executed)
+                .run_script_or_multi_slot(
+                    attempt,
+                    program,
+                    queued,
+                    has_history(rest),
+                    &mut executed,
+                )
                 .await?;
             executed.add(reply);
-            if queued.is_script() && !has_script(rest) {
-                // This fails if the scripts have left out a final call.
-                attempt.repeat_final_call(None).await?;
-            }
         }
         Ok(executed)
     }
 
     /// Checks the watched keys, and runs commands that each have one slot or publish.
-    async fn run_round(
+    async fn run_simple(
         &self,
         attempt: &mut Attempt,
-        round: &[&QueuedCommand],
+        commands: &[&QueuedCommand],
         watched: &[WatchedKey],
         has_history: bool,
         executed: &mut Executed,
     ) -> Result<(), AttemptError> {
-        let simple: Vec<_> = round.iter().copied().filter(|queued| !is_publish(queued)).collect();
+        let simple: Vec<_> =
+            commands.iter().copied().filter(|queued| !is_publish(queued)).collect();
         if has_history && attempt.pass.member().history.is_repeating() {
             let mut replies = Vec::new();
             for _ in &simple {
                 replies.extend(attempt.repeat_final_call(None).await?);
             }
-            debug_assert_eq!(replies.len(), simple.len(), "a round becomes final as a whole");
-            executed.add_round(round, replies.iter().map(Vec::as_slice).collect());
+            debug_assert_eq!(replies.len(), simple.len(), "they have become final together");
+            executed.add_round(commands, replies.iter().map(Vec::as_slice).collect());
             return Ok(());
         }
         let guesses = attempt.pass.mode() == Mode::Guesses;
@@ -95,7 +99,7 @@ impl Coordinator {
         if guesses && has_history {
             attempt.pass.add_to_history(replies.iter().map(|reply| (None, *reply)));
         }
-        executed.add_round(round, replies);
+        executed.add_round(commands, replies);
         Ok(())
     }
 
@@ -112,7 +116,7 @@ impl Coordinator {
         // A script that is alone has been tried there already.
         if let Some(slot) = only_slot(&self.locator, queued).filter(|_| program.has_several_parts())
         {
-            // The slot must not run a script twice.
+            // The slot runs the whole script, and must not run it again after a wrong guess.
             attempt.switch_to_steps().await?;
             let request = command_request(queued, slot);
             let reply = attempt.run(vec![request], options).await?.swap_remove(0);
@@ -126,7 +130,13 @@ impl Coordinator {
         let mut call =
             Call { coordinator: self, attempt, command, args: args.args(), database, options };
         if queued.is_script() {
-            return call.run_script(executed).await;
+            let reply = call.run_script(executed).await?;
+            // The history marks the script's end, so a run that leaves out a final call fails here.
+            let is_new = attempt.repeat_final_call(None).await?.is_none();
+            if is_new && has_history && attempt.pass.mode() == Mode::Guesses {
+                attempt.pass.add_to_history([(None, &[][..])]);
+            }
+            return Ok(reply);
         }
         if !program.is_exec {
             return call.run_as(call.plan(true)).await;

@@ -11,7 +11,8 @@ use super::{Attempt, AttemptError};
 /// The calls of a member so far, with their replies. It ends with the member's last script.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// `None` stands for a command that MULTI has queued, which is the same in each run.
+    /// `None` stands for a command that MULTI has queued, or for the end of a script. Each run has
+    /// the same ones.
     calls: Vec<(Option<ScriptCall>, Vec<u8>)>,
     /// Also counts the calls that were not kept because of [`BYTES_MAX`].
     bytes: usize,
@@ -54,7 +55,7 @@ impl History {
 
 impl Attempt {
     /// The reply to the running member's next call, if that call is final. `call` is `None` for a
-    /// queued command, and after the last script.
+    /// queued command, and at the end of a script.
     pub(crate) async fn repeat_final_call(
         &mut self,
         call: Option<&ScriptCall>,
