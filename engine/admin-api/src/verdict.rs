@@ -555,7 +555,12 @@ fn outage_advice(cluster: &ClusterReply, members: &[MemberStatus], has_lasted: b
     } else {
         ""
     };
-    format!("{first}start {subject}{directories}{doubt}{last_resort}")
+    let loss = if directories.is_empty() && !last_resort.is_empty() {
+        "; without --data-dir, the latest writes may be lost either way"
+    } else {
+        ""
+    };
+    format!("{first}start {subject}{directories}{doubt}{last_resort}{loss}")
 }
 
 /// Returns `member` with the state on which advice is based. A member behind a link that is down is

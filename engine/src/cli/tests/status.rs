@@ -128,7 +128,8 @@ fn a_lost_majority_comes_first_and_says_what_to_do() {
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[0].starts_with("DOWN: 16384 slots have no quorum"), "{text}");
     assert!(lines[0].contains(": start ben again under its name; only if"), "{text}");
-    assert!(lines[0].ends_with("see `piccolo recover --admin ADDR`"), "{text}");
+    assert!(lines[0].contains("see `piccolo recover --admin ADDR`; without --data-dir"), "{text}");
+    assert!(lines[0].ends_with("the latest writes may be lost either way"), "{text}");
     assert_eq!(lines[1], "", "that nobody is ready is no news");
     assert!(text.contains("\nmembers  1 alive, 1 dead\nslots    0 of 16384 led\n"), "{text}");
     assert!(
