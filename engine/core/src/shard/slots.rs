@@ -18,7 +18,6 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use piccolo_command::script::ScriptingState;
-use piccolo_schema::time::Moment;
 use piccolo_wal::message::DiskStatus;
 
 use crate::shard::context::Context;
@@ -95,7 +94,7 @@ impl Slots {
     pub(crate) fn serve_postponed_steps(&mut self, env: &mut ShardEnv) {
         let (postponed, now) = (&mut self.participants.postponed_steps, env.context.now.moment);
         // A backup's cut holds every `Stage` until these steps have run.
-        if postponed.deadline() != Moment::NEVER && holds_commits(&self.replicas) {
+        if !postponed.is_empty() && holds_commits(&self.replicas) {
             postponed.make_due(now);
         }
         while let Some(step) = self.participants.postponed_steps.take_due(now) {

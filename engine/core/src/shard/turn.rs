@@ -291,7 +291,6 @@ impl Shard {
         let own = self.slots.feed.disk.as_ref().map_or(own, |disk| own.min(disk.wal.deadline()));
         let own =
             own.min(self.slots.late_voters.deadline()).min(self.slots.read_permits.deadline());
-        let own = own.min(self.slots.participants.postponed_steps.deadline());
         own.min(self.clients.deadline(now)).min(self.maintenance.deadline(&self.slots, context))
     }
 

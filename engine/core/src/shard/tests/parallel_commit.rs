@@ -280,17 +280,6 @@ fn a_hold_waits_only_for_fsyncs_and_for_no_postponed_step() {
 }
 
 #[test]
-fn a_postponed_step_does_not_wait_for_the_next_tick() {
-    let cluster = &mut everysec();
-    exec(cluster, A, &["INCR k", "INCR a"]);
-    (0..3).for_each(|_| fsync(cluster, ALL));
-    // The timers of the commit end sooner.
-    cluster.wait(Duration::from_millis(20));
-    let shard = cluster.shard(A);
-    assert_eq!(shard.deadline().since(shard.env.context.now.moment), Duration::from_millis(5));
-}
-
-#[test]
 fn a_hold_delays_staging_and_so_the_reply() {
     let cluster = &mut everysec();
     for operation in [Read, Hold] {

@@ -15,7 +15,7 @@ use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{AttemptId, Step};
 use crate::simulation::Path;
 
-/// Without a `Stage`, the steps run after this time.
+/// Without a `Stage`, the steps run in the first turn after this time.
 const POSTPONEMENT_MAX: Duration = Duration::from_millis(25);
 
 /// A request that is served again, as if it had arrived later.
@@ -45,8 +45,9 @@ impl PostponedSteps {
         self.due_at = Some(now);
     }
 
-    pub(crate) fn deadline(&self) -> Moment {
-        self.due_at.unwrap_or(Moment::NEVER)
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.steps.is_empty()
     }
 }
 
