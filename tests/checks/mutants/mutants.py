@@ -707,7 +707,7 @@ PASSES = [
            "history.is_repeating() {", "history.is_repeating() && false {",
            replicated("a_script_in_a_multi_guesses")),
     Mutant("the history has no end of a script", COORDINATOR + "/execution.rs",
-           "attempt.repeat_final_call(None).await?.is_none();", "false;",
+           "attempt.repeat_final_call(Entry::ScriptEnd).await?.is_none();", "false;",
            unit("core", "a_later_script_does_not_get_the_final_call")),
     Mutant("a loop of pops guesses its end", COORDINATOR + "/attempt/pass.rs",
            "equal.next().is_some()", "equal.next().is_some() && false",

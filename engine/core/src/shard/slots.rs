@@ -31,7 +31,6 @@ use crate::shard::features::transactions::leader::sequences::Sequences;
 use crate::shard::features::transactions::leader::submissions::Submissions;
 use crate::shard::features::transactions::leader::{Participants, Unresolved};
 use crate::shard::mesh::work::DEADLINE;
-use crate::shard::mesh::work::SlotWorkRequest;
 use subscriber_lookups::SubscriberLookups;
 use used_keys::UsedKeys;
 
@@ -98,7 +97,7 @@ impl Slots {
             postponed.make_due(now);
         }
         while let Some(step) = self.participants.postponed_steps.take_due(now) {
-            self.serve(env, &SlotWorkRequest { head: step.head, body: &step.body }, step.requester);
+            self.serve_again(env, &step);
         }
     }
 

@@ -49,6 +49,14 @@ pub(crate) struct SlotWorkRequest<'a> {
     pub(crate) body: &'a [u8],
 }
 
+/// A request that a shard has put off, and serves again as if it had arrived later.
+#[derive(Debug)]
+pub(crate) struct PostponedRequest {
+    pub(crate) head: SlotRequestHeader,
+    pub(crate) body: Vec<u8>,
+    pub(crate) requester: Requester,
+}
+
 /// The metadata of work: everything except its commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SlotRequestHeader {

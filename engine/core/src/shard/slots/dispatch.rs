@@ -9,7 +9,7 @@ use crate::shard::features::backup::leader::Backups;
 use crate::shard::features::blocking::leader::holds::do_locks_delay_take;
 use crate::shard::features::messaging::leader::{ClientsRequest, add_standing_request};
 use crate::shard::features::transactions::leader::Participant;
-use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::mesh::work::{PostponedRequest, Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::{Direct, READY};
 use crate::shard::protocol::step::{Commands, Condition, Run, RunMode, Step, StepAnswer};
@@ -194,9 +194,14 @@ impl Slots {
 
     /// Serves the `Commit` steps that have waited for the end of a backup's cut.
     pub(super) fn resume_held_commits(&mut self, env: &mut ShardEnv) {
-        for (head, body, requester) in self.backups.take_released_commits(&self.replicas) {
-            self.serve(env, &SlotWorkRequest { head, body: &body }, requester);
+        for commit in self.backups.take_released_commits(&self.replicas) {
+            self.serve_again(env, &commit);
         }
+    }
+
+    pub(super) fn serve_again(&mut self, env: &mut ShardEnv, request: &PostponedRequest) {
+        let work = SlotWorkRequest { head: request.head, body: &request.body };
+        self.serve(env, &work, request.requester);
     }
 }
 

@@ -26,7 +26,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::transactions::leader::Participant;
 use crate::shard::features::transactions::leader::votes::Durability;
-use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::mesh::work::{PostponedRequest, Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::protocol::write_reply;
 use capture::Capture;
 use cut::advance_cut;
@@ -46,8 +46,6 @@ const SCAN_BYTES_TARGET: usize = 1 << 20;
 const TRANSFER_PERIOD_MILLIS: u64 = 1500;
 const TRANSFER_PAUSE_MILLIS: u64 = 700;
 
-type HeldCommit = (SlotRequestHeader, Vec<u8>, Requester);
-
 /// The state of backups, apart from their [captures](Capture), which observe the replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
@@ -55,7 +53,7 @@ pub(crate) struct Backups {
     /// Whether this shard is counted among those whose writes wait for an export.
     is_delaying_writes: bool,
     /// The `Commit` steps that wait for the end of a cut: one for each running transaction.
-    held_commits: Vec<HeldCommit>,
+    held_commits: Vec<PostponedRequest>,
     eviction_baseline: EvictionBaseline,
     pub(crate) fsyncs: FsyncRequests,
     pub(crate) merges: Merges,
@@ -141,13 +139,14 @@ impl Backups {
     ) -> bool {
         let holds = holds_commits(replicas);
         if holds {
-            self.held_commits.push((work.head, work.body.to_vec(), requester));
+            let (head, body) = (work.head, work.body.to_vec());
+            self.held_commits.push(PostponedRequest { head, body, requester });
         }
         holds
     }
 
     /// Removes the held `Commit` steps if no backup is making its cut any more.
-    pub(crate) fn take_released_commits(&mut self, replicas: &Replicas) -> Vec<HeldCommit> {
+    pub(crate) fn take_released_commits(&mut self, replicas: &Replicas) -> Vec<PostponedRequest> {
         if holds_commits(replicas) { Vec::new() } else { std::mem::take(&mut self.held_commits) }
     }
 }

@@ -2,6 +2,7 @@
 
 use piccolo_schema::lender::Lender;
 
+use super::attempt::history::Entry;
 use super::attempt::pass::Mode;
 use super::attempt::{Attempt, AttemptError, RunOptions};
 use super::commands::Call;
@@ -86,7 +87,7 @@ impl Coordinator {
         if has_history && attempt.pass.member().history.is_repeating() {
             let mut replies = Vec::new();
             for _ in &simple {
-                replies.extend(attempt.repeat_final_call(None).await?);
+                replies.extend(attempt.repeat_final_call(Entry::QueuedCommand).await?);
             }
             debug_assert_eq!(replies.len(), simple.len(), "they have become final together");
             executed.add_round(commands, replies.iter().map(Vec::as_slice).collect());
@@ -97,7 +98,8 @@ impl Coordinator {
         let answers = attempt.run(per_slot.requests(), RunOptions::for_client(self.resp3)).await?;
         let replies = per_slot.replies(&answers).map_err(Failure::of_transaction)?;
         if guesses && has_history {
-            attempt.pass.add_to_history(replies.iter().map(|reply| (None, *reply)));
+            let entries = replies.iter().map(|reply| (Entry::QueuedCommand, *reply));
+            attempt.pass.record_and_resume_guessing(entries);
         }
         executed.add_round(commands, replies);
         Ok(())
@@ -132,21 +134,23 @@ impl Coordinator {
         if queued.is_script() {
             let reply = call.run_script(executed).await?;
             // The history marks the script's end, so a run that leaves out a final call fails here.
-            let is_new = attempt.repeat_final_call(None).await?.is_none();
+            let is_new = attempt.repeat_final_call(Entry::ScriptEnd).await?.is_none();
             if is_new && has_history && attempt.pass.mode() == Mode::Guesses {
-                attempt.pass.add_to_history([(None, &[][..])]);
+                attempt.pass.record_and_resume_guessing([(Entry::ScriptEnd, &[][..])]);
             }
             return Ok(reply);
         }
         if !program.is_exec {
             return call.run_as(call.plan(true)).await;
         }
-        if has_history && let Some(reply) = call.attempt.repeat_final_call(None).await? {
+        if has_history
+            && let Some(reply) = call.attempt.repeat_final_call(Entry::QueuedCommand).await?
+        {
             return Ok(reply);
         }
         let reply = call.run().await?;
         if guesses && has_history {
-            attempt.pass.add_to_history([(None, &reply[..])]);
+            attempt.pass.record_and_resume_guessing([(Entry::QueuedCommand, &reply[..])]);
         }
         Ok(reply)
     }

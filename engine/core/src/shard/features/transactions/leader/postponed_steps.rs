@@ -10,7 +10,7 @@ use piccolo_schema::time::Moment;
 use piccolo_wal::SyncPolicy;
 
 use super::Participant;
-use crate::shard::mesh::work::{Requester, SlotRequestHeader};
+use crate::shard::mesh::work::{PostponedRequest, Requester, SlotRequestHeader};
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::step::{AttemptId, Step};
 use crate::simulation::Path;
@@ -18,24 +18,16 @@ use crate::simulation::Path;
 /// Without a `Stage`, the steps run in the first turn after this time.
 const POSTPONEMENT_MAX: Duration = Duration::from_millis(25);
 
-/// A request that is served again, as if it had arrived later.
-#[derive(Debug)]
-pub(crate) struct PostponedStep {
-    pub(crate) head: SlotRequestHeader,
-    pub(crate) body: Vec<u8>,
-    pub(crate) requester: Requester,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct PostponedSteps {
-    steps: Vec<PostponedStep>,
+    steps: Vec<PostponedRequest>,
     due_at: Option<Moment>,
 }
 
 impl PostponedSteps {
     /// Until [`Self::take_due`] returns `None`, no further step is postponed.
     #[inline]
-    pub(crate) fn take_due(&mut self, now: Moment) -> Option<PostponedStep> {
+    pub(crate) fn take_due(&mut self, now: Moment) -> Option<PostponedRequest> {
         self.due_at.filter(|due_at| *due_at <= now)?;
         self.due_at.take_if(|_| self.steps.is_empty());
         self.steps.pop()
@@ -72,7 +64,7 @@ impl Participant<'_> {
             Path::PostponedStep.count();
             let head = SlotRequestHeader { kind: Kind::Step, ..*head };
             let body = step.to(self.slot, Database::FIRST).body.into_owned();
-            postponed.steps.push(PostponedStep { head, body, requester });
+            postponed.steps.push(PostponedRequest { head, body, requester });
         }
         is_postponed
     }

@@ -8,12 +8,20 @@ use piccolo_command::script::ScriptCall;
 use super::pass::{BYTES_MAX, CALL_OVERHEAD_BYTES};
 use super::{Attempt, AttemptError};
 
+/// What a member's run does next.
+#[derive(Debug)]
+pub(crate) enum Entry<Call> {
+    Call(Call),
+    /// A command that MULTI has queued, other than a script. Each run has the same ones.
+    QueuedCommand,
+    /// Keeps a later script from getting the reply to a final call that this one has left out.
+    ScriptEnd,
+}
+
 /// The calls of a member so far, with their replies. It ends with the member's last script.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// `None` stands for a command that MULTI has queued, or for the end of a script. Each run has
-    /// the same ones.
-    calls: Vec<(Option<ScriptCall>, Vec<u8>)>,
+    calls: Vec<(Entry<ScriptCall>, Vec<u8>)>,
     /// Also counts the calls that were not kept because of [`BYTES_MAX`].
     bytes: usize,
     final_count: usize,
@@ -38,12 +46,14 @@ impl History {
     }
 
     /// Returns whether it has kept this call and all earlier ones.
-    pub(super) fn add(&mut self, call: Option<ScriptCall>, reply: &[u8]) -> bool {
+    pub(super) fn add(&mut self, entry: Entry<ScriptCall>, reply: &[u8]) -> bool {
         debug_assert!(!self.is_repeating(), "new calls follow the final ones");
-        let bytes_of = |call: &ScriptCall| call.args.args().iter().map(<[u8]>::len).sum::<usize>();
-        self.bytes += CALL_OVERHEAD_BYTES + call.as_ref().map_or(0, bytes_of) + reply.len();
+        self.bytes += CALL_OVERHEAD_BYTES + reply.len();
+        if let Entry::Call(call) = &entry {
+            self.bytes += call.args.args().iter().map(<[u8]>::len).sum::<usize>();
+        }
         if self.bytes <= BYTES_MAX {
-            self.calls.push((call, reply.to_vec()));
+            self.calls.push((entry, reply.to_vec()));
         }
         self.bytes <= BYTES_MAX
     }
@@ -54,23 +64,24 @@ impl History {
 }
 
 impl Attempt {
-    /// The reply to the running member's next call, if that call is final. `call` is `None` for a
-    /// queued command, and at the end of a script.
+    /// The reply to the running member's next call, if that call is final.
     pub(crate) async fn repeat_final_call(
         &mut self,
-        call: Option<&ScriptCall>,
+        entry: Entry<&ScriptCall>,
     ) -> Result<Option<Vec<u8>>, AttemptError> {
         let history = &mut self.pass.member().history;
         if !history.is_repeating() {
             return Ok(None);
         }
         let (earlier, reply) = &history.calls[history.final_count - history.unrepeated_count];
-        let is_same = match (call, earlier) {
-            (Some(call), Some(earlier)) => {
+        let is_same = match (entry, earlier) {
+            (Entry::Call(call), Entry::Call(earlier)) => {
                 (call.database, call.resp3) == (earlier.database, earlier.resp3)
                     && call.args.args().iter().eq(earlier.args.args().iter())
             }
-            (None, None) => true,
+            (Entry::QueuedCommand, Entry::QueuedCommand) | (Entry::ScriptEnd, Entry::ScriptEnd) => {
+                true
+            }
             _ => false,
         };
         if is_same {

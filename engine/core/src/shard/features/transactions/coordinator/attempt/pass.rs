@@ -15,7 +15,7 @@ use piccolo_schema::ids::Slot;
 
 use super::budget::{self, Budget, Cost, NeededCall, Route};
 use super::guesses::{CallSite, ScriptId, ScriptKeys};
-use super::history::History;
+use super::history::{Entry, History};
 use super::slot_calls::{Call, SharedReply, SlotCalls, UnsentCall};
 use crate::simulation::Path;
 
@@ -303,15 +303,15 @@ impl Pass {
         reply
     }
 
-    /// Keeps calls that the running member has made at once while guessing. If they have needed
-    /// steps, they are final, and the member guesses again.
-    pub(crate) fn add_to_history<'a>(
+    /// Adds to the history what the running member has begun at once while guessing. If that has
+    /// needed steps, the whole history becomes final, and the member guesses again.
+    pub(crate) fn record_and_resume_guessing<'a>(
         &mut self,
-        calls: impl IntoIterator<Item = (Option<ScriptCall>, &'a [u8])>,
+        entries: impl IntoIterator<Item = (Entry<ScriptCall>, &'a [u8])>,
     ) {
         let (run, mut is_kept, mut bytes) = (&mut self.members[self.current], false, 0);
-        for (call, reply) in calls {
-            is_kept = run.history.add(call, reply);
+        for (entry, reply) in entries {
+            is_kept = run.history.add(entry, reply);
             bytes += reply.len();
         }
         if is_kept && run.mode == Mode::Steps {

@@ -7,10 +7,10 @@ use piccolo_command::script::repetition::Certainty;
 use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
 use piccolo_command::spec::Flags;
 
-use super::super::attempt::AttemptError;
-use super::super::attempt::RunOptions;
 use super::super::attempt::guesses::ScriptKeys;
+use super::super::attempt::history::Entry;
 use super::super::attempt::pass::{Mode, Pass};
+use super::super::attempt::{AttemptError, RunOptions};
 use super::super::executed::Executed;
 use super::deferred::{self, DeferredCalls};
 use super::{Call, Outcome};
@@ -134,7 +134,7 @@ impl Call<'_> {
         let args = call.args.args();
         run.call_count += 1;
         run.sweep_count += usize::from(matches!(command.place, Place::Sweep(_)));
-        if let Some(reply) = attempt.repeat_final_call(Some(&call)).await? {
+        if let Some(reply) = attempt.repeat_final_call(Entry::Call(&call)).await? {
             return Ok(reply);
         }
 
@@ -161,7 +161,7 @@ impl Call<'_> {
             _ => inner.run().await?,
         };
         if guesses {
-            attempt.pass.add_to_history([(Some(call), &reply[..])]);
+            attempt.pass.record_and_resume_guessing([(Entry::Call(call), &reply[..])]);
         }
         Ok(reply)
     }
