@@ -213,6 +213,7 @@ pub struct CrossSlotScript {
     ignores_memory: bool,
     /// As in [`ScriptRun`], for all calls so far.
     has_hit_limit: bool,
+    has_called_from_callback: bool,
     /// Set once SCRIPT KILL may stop the script.
     killable: Option<Killable>,
     /// An empty keyspace, on which commands without keys run. It keeps the selected database.
@@ -264,6 +265,7 @@ impl CrossSlotScript {
             limits: limits.with_header(run.header, settings.commands.is_read_only)?,
             ignores_memory: run.header.ignores_memory,
             has_hit_limit: false,
+            has_called_from_callback: false,
             killable: None,
             kind,
             function_call: function.as_ref().map(|_| args.owned(&Lender::default())),
@@ -371,6 +373,7 @@ impl CrossSlotScript {
         let used = timer.restart();
         settings.gauges.set_idle(used);
         timer.time_limit.max = timer.time_limit.max.saturating_sub(used);
+        self.has_called_from_callback = is_aborted.is_some() && call.is_some();
         match (is_aborted, call) {
             (None, Some(mut call)) => {
                 call.ignores_memory = *ignores_memory;
@@ -380,6 +383,12 @@ impl CrossSlotScript {
             (Some(false), _) => ScriptProgress::Finished(out, published.take()),
             _ => ScriptProgress::Aborted(out),
         }
+    }
+
+    /// Whether it was aborted at a call where Lua cannot suspend it. In one slot, that call works.
+    #[doc(hidden)]
+    pub fn has_called_from_callback(&self) -> bool {
+        self.has_called_from_callback
     }
 
     /// After a call of PUBLISH or PUBSUB: the numbers to complete. The script then resumes without

@@ -173,17 +173,19 @@ pub(super) fn plan_attempt<'a>(
 ) -> AttemptPlan<'a> {
     Path::ForwardedAttempt.count_if(coordinator.forwarded.is_some());
     let with_keys = program.commands.iter().copied().filter(|queued| !is_publish(queued));
-    if !earlier.has_left_slot
-        && let Some(slot) = shared_slot(&coordinator.locator, with_keys, program.watched)
-        && coordinator.hot_slot_of_script(program).is_none()
-    {
-        Path::AttemptInOneSlot.count();
-        AttemptPlan::InOneSlot(slot)
-    } else if !earlier.must_run_alone
+    let untried_slot = shared_slot(&coordinator.locator, with_keys, program.watched)
+        .filter(|_| !earlier.has_left_slot);
+    // A script whose recent calls have competed for an undeclared key is submitted without a try in
+    // its slot. It gets that try if it comes back, since only there can it call from a callback.
+    if !earlier.must_run_alone
+        && (untried_slot.is_none() || coordinator.hot_slot_of_script(program).is_some())
         && let Some(slot) = coordinator.slot_to_submit_to(program, &earlier.contended_slots)
     {
         Path::AttemptAtLeader.count();
         AttemptPlan::AtLeader(slot)
+    } else if let Some(slot) = untried_slot {
+        Path::AttemptInOneSlot.count();
+        AttemptPlan::InOneSlot(slot)
     } else if let Some(copies) = on_copies::Plan::of(&program.commands) {
         Path::AttemptOnCopies.count();
         AttemptPlan::OnCopies(copies)

@@ -279,6 +279,16 @@ fn only_the_first_scripts_on_undeclared_hot_keys_conflict() {
 }
 
 #[test]
+fn a_script_in_one_slot_calls_from_a_callback_while_its_other_calls_compete() {
+    let mut cluster = cluster();
+    let script = "EVAL return(ARGV[1]and(redis.call('INCR','k')+redis.call('INCR','a'))or\
+        (string.gsub('x','x',function()return(redis.call('INCR','b'))end))) 1 b";
+    let line = |at| if at == 0 { script.to_owned() } else { format!("{script} leave") };
+    round_trips(&mut cluster, &[B; 6], line);
+    assert!(counts(&mut cluster).1 >= 20, "the other calls join batches");
+}
+
+#[test]
 fn a_leader_merges_the_queues_of_transactions_on_the_same_keys() {
     let mut cluster = cluster();
     let other = slot_of(b"x");

@@ -63,7 +63,7 @@ pub(super) enum AttemptError {
     Time(TimeChoice),
     /// It could not commit before this moment, because a leader's clock is behind.
     Early(Moment),
-    /// Some transactions of a batch cannot share it.
+    /// A transaction cannot share its batch, or must go back to the node that has forwarded it.
     MustRunAlone,
     /// A member must follow the commit of the earlier ones, which may serve a blocked client.
     BlockedClient,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use piccolo_command::Place;
+use piccolo_command::script::gauges::ScriptOrigin;
 use piccolo_command::script::repetition::Certainty;
 use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
 use piccolo_command::spec::Flags;
@@ -38,7 +39,7 @@ const CALLS_BEFORE_DEFERRING: Threshold = Threshold { normal: 16, low: 1 };
 
 /// The state of one run of a script.
 #[derive(Default)]
-struct Run {
+struct ScriptRun {
     call_count: usize,
     sweep_count: usize,
     deferred: DeferredCalls,
@@ -70,13 +71,18 @@ impl Call<'_> {
         executed: &mut Executed,
     ) -> Outcome {
         task::drop_answers();
+        let is_submitted = self.coordinator.scripts.origin != ScriptOrigin::OwnClient;
         let (started_at, mut run, mut reply) =
-            (task::now().moment, Run::default(), None::<Vec<u8>>);
+            (task::now().moment, ScriptRun::default(), None::<Vec<u8>>);
         loop {
             // The script gets the reply to its last call, and runs until its next one.
             let progress = resume(&mut self.attempt.pass, script, reply.as_deref(), run.call_count);
             let call = match progress? {
                 ScriptProgress::Called(call) => call,
+                // The script may have been submitted without a try in the slot of its keys.
+                ScriptProgress::Aborted(_) if is_submitted && script.has_called_from_callback() => {
+                    return Err(AttemptError::MustRunAlone);
+                }
                 ScriptProgress::Aborted(error) => return Err(Failure::of_command(error).into()),
                 ScriptProgress::Finished(reply, published) => {
                     run.deferred.send(self.attempt).await?;
@@ -126,7 +132,7 @@ impl Call<'_> {
     async fn run_call(
         &mut self,
         script: &mut CrossSlotScript,
-        run: &mut Run,
+        run: &mut ScriptRun,
         call: ScriptCall,
     ) -> Outcome {
         let (coordinator, attempt) = (self.coordinator, &mut *self.attempt);
