@@ -85,7 +85,9 @@ enum Decision {
     SearchAlone,
 }
 
-/// The first attempt of a pop in several slots. Returns false if the client must search alone.
+/// The first attempt of a pop in several slots: it takes from the first run, and only a pop with
+/// [`RUNS_MIN`] runs then joins rounds. Returns false if the client must search alone, unless that
+/// take has served it.
 pub(super) async fn try_pop(call: &mut BlockingCall) -> bool {
     let id = group_of(call);
     let is_contended = |id| {

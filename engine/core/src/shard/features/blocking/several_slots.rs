@@ -1,5 +1,5 @@
 //! Chooses the runs that a command in several slots takes from, so that an empty key costs no
-//! request of its own.
+//! request of its own. A *run* is a [`KeyRun`]: consecutive keys of the command that share a slot.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +26,7 @@ const READS_AT_ONCE_MAX: usize = 256;
 /// it could return the later of two pushes, although the first was to an earlier key.
 pub(super) async fn pop_by_priority(call: &mut BlockingCall) {
     let first_woken = |call: &BlockingCall| call.runs.iter().position(KeyRun::is_woken);
+    // A pop begins with a take from its first run, which `try_pop` makes also without a round.
     if first_woken(call).is_none() && call.pops() && Box::pin(rounds::try_pop(call)).await {
         return;
     }

@@ -463,7 +463,8 @@ pub(crate) enum Unresolved {
 
 impl Participants {
     /// Releases the locks whose coordinator seems to be gone, and deletes unused hidden keys.
-    /// Returns the intents and decisions that have waited long enough for their coordinator.
+    /// Returns the intents and decisions that have waited long enough for their coordinator. The
+    /// shard then resolves each in a task: see `coordinator::resolution`.
     pub(crate) fn tick(&mut self, replicas: &mut Replicas, env: &mut ShardEnv) -> Vec<Unresolved> {
         let (now, mut unresolved, mut locked_count) = (env.context.now.moment, Vec::new(), 0);
         self.record_bytes = 0;

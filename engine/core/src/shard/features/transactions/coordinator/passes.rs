@@ -1,5 +1,8 @@
 //! Runs the members of an attempt on guessed replies, sends all their calls in one round, and
 //! repeats that until each has had only true replies. `docs/internals/passes.md` has the rules.
+//!
+//! A *member* is one transaction of a batch, or the only transaction of the attempt. A *pass* runs
+//! all members once, and a *round* is one exchange with their slots.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -32,7 +35,8 @@ const GUESSING_SCRIPTS_MAX: usize = 32;
 /// The shard reads its clock once per turn. So a turn ends after this CPU time of scripts.
 const SCRIPT_TIME_PER_TURN: Duration = Duration::from_millis(1);
 
-/// Whether the leaders can execute `Replace`. Beside an older member, that needs gathered leaders.
+/// Whether the leaders can execute `Replace`. Beside a node of an older release, that needs
+/// gathered leaders.
 pub(super) fn can_guess() -> bool {
     with_shard(|shard| {
         shard.env.context.members.supports(RELEASE_0_6)

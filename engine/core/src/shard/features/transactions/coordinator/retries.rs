@@ -71,7 +71,8 @@ pub(super) enum Ending<Other> {
 /// What a coordinator has learned from its earlier attempts.
 #[derive(Default)]
 pub(in crate::shard::features::transactions) struct EarlierAttempts {
-    /// The slots in which they have found locks. The next attempt first waits for each of them.
+    /// The slots in which they have found locks. The transaction is then submitted to the leader of
+    /// the lowest one, or else its next attempt first waits for each of them.
     pub(crate) contended_slots: BTreeSet<Slot>,
     pub(super) time: TimeChoice,
     /// The coordinator has waited once, without locks, for a leader's clock.

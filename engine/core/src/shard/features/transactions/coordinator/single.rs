@@ -231,8 +231,11 @@ impl Work for Single<'_> {
             return Retry::Never;
         }
         match error {
-            AttemptError::Conflict(_) if self.program.script().is_some() => {
-                earlier.must_run_alone &= earlier.submission_count >= SUBMISSIONS_MAX;
+            AttemptError::Conflict(_)
+                if self.program.script().is_some()
+                    && earlier.submission_count < SUBMISSIONS_MAX =>
+            {
+                earlier.must_run_alone = false;
             }
             AttemptError::Early(moment) => self.started_at = *moment,
             // The next attempt may not need a slot to which a wrong guess has led.

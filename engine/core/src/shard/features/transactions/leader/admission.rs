@@ -57,7 +57,8 @@ impl SlotLocks for Locks {
             Some(Step::Run(Run { mode: RunMode::Unlocked, .. })) if self.has_intents() => {
                 Admission::Blocked
             }
-            // Otherwise a client would conflict with its own previous transaction.
+            // Otherwise a client would conflict with its own previous transaction. If the slot
+            // `is_contended`, a waiting `Lock` step gets it first, so a wait would gain nothing.
             Some(step) if !is_contended && self.will_unlock_soon(&step) => Admission::Blocked,
             // `Submit` overtakes too, or a batch and its next members could
             // deadlock.
