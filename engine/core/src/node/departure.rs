@@ -48,10 +48,25 @@ pub(super) struct DepartureState {
     /// The pops have been paused for [`POPS_OVERDUE_AFTER`].
     are_pops_overdue: bool,
     /// The shards coordinate transactions that were submitted to them.
-    pub(super) has_submissions: bool,
+    has_submissions: bool,
+    /// When the last of them was found answered.
+    submissions_ended_at: Option<Moment>,
 }
 
 impl DepartureState {
+    pub(super) fn observe_submissions(&mut self, now: Moment, has_submissions: bool) {
+        if std::mem::replace(&mut self.has_submissions, has_submissions) {
+            self.submissions_ended_at = Some(now);
+        }
+    }
+
+    /// Whether the other nodes have had time to read all answers to their submissions. They close
+    /// their links to a node that has left, and its leave message can overtake an answer.
+    fn have_answers_arrived(&self, now: Moment) -> bool {
+        !self.has_submissions
+            && self.submissions_ended_at.is_none_or(|at| now.since(at) >= LINGER_MIN)
+    }
+
     /// Whether the node has been drained for long enough to redirect its `visitors`. Starts the
     /// timer when the node is first drained, and resets it when it is not.
     fn has_lingered(&mut self, now: Moment, is_drained: bool, visitors: u64) -> bool {
@@ -183,8 +198,7 @@ impl Node {
         self.pause_pops(now, is_drained || is_last || self.leave.is_drain_slow);
         // Only a member can open links, which it needs to put popped elements back.
         let have_pops_ended = self.state.shard_totals.popping_shards == 0;
-        // The others close their links to a node that has left, which would lose its answers.
-        let is_done = is_drained && have_pops_ended && !self.leave.has_submissions;
+        let is_done = is_drained && have_pops_ended && self.leave.have_answers_arrived(now);
         if self.state.has_resigned(is_done, now) {
             self.depart(now);
         } else if is_last && (have_pops_ended || !self.has_dead_member()) {

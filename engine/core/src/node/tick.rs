@@ -83,7 +83,7 @@ impl Node {
             if let Some(first) = shared.first() {
                 self.slowness.fsync_totals = FsyncTotals::of(&first.wal_writer);
             }
-            self.leave.has_submissions = shared.iter().any(|it| it.submission_count() > 0);
+            self.leave.observe_submissions(now, shared.iter().any(|it| it.submission_count() > 0));
             self.observe(now, Observed::sum(&shards, input.visitors));
             self.observe_peers(now, &shards, tls_error);
             let elsewhere = self.are_others_migrating();

@@ -75,6 +75,9 @@ fn a_node_without_slots_stays_a_member_while_it_coordinates_for_other_nodes() {
         world.run(4 * SECOND);
         assert!(world.stops.is_empty(), "{:?}", world.stops);
         world.instance(0).shared[0].transactions.forwarded.set(0);
+        // The last answer may still be on its way.
+        world.run(SECOND * 4 / 10);
+        assert!(world.instance(0).node.departure().is_some_and(|departure| !departure.finished));
         assert!(outcome(&mut world, 0).is_some_and(|departure| departure.finished));
     });
 }
