@@ -518,6 +518,12 @@ BATCHES = [
     Mutant("a batch waits for a slot without a leader", COORDINATOR + "/batch.rs",
            "call::set_deadline(Some(self.gives_up_at));", "",
            unit("core", "a_member_whose_slot_has_no_leader")),
+    Mutant("the votes of a batch get no time of their own", COORDINATOR + "/batch.rs",
+           "call::deadline().max(Some(vote_deadline))", "None",
+           unit("core", "a_batch_whose_commands_were_slow")),
+    Mutant("a canceled submission is retried", COORDINATOR + "/retries.rs",
+           "confirm_awaited(work.conditions(earlier).origins)?;", "",
+           unit("core", "a_forwarded_script_that_can_no_longer_commit")),
     Mutant("one refusal fails a whole batch", COORDINATOR + "/batch.rs",
            "Ending::Aborted(error) =>",
            "Ending::Aborted(AttemptError::Refused(error)) => Outcome::Unknown(error),"

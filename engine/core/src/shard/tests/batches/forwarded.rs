@@ -140,6 +140,25 @@ fn a_forwarded_transaction_does_not_commit_after_its_link_has_broken() {
 }
 
 #[test]
+fn a_forwarded_script_that_can_no_longer_commit_is_not_retried() {
+    let mut cluster = cluster();
+    cluster.pause(requests(C, A));
+    begin(&mut cluster, B, LONG);
+    settle(&mut cluster);
+    cluster.break_link(B, C);
+    // The script's first call then conflicts with another transaction.
+    cluster.pause(replies(A, B));
+    run(&mut cluster, B, "<INCR k; INCR c>");
+    cluster.resume(requests(C, A));
+    settle(&mut cluster);
+    cluster.resume(replies(A, B));
+    wait_millis(&mut cluster, 200);
+    let gauges = gauges(&mut cluster, C);
+    assert_eq!((gauges.conflict_retries.get(), gauges.forwarded.get()), (1, 0));
+    assert_eq!(gauges.rounds.get(), 2, "one for each of its two scripts");
+}
+
+#[test]
 fn a_node_that_is_about_to_stop_sends_a_long_script_back() {
     let (mut cluster, client) = begin_long_script();
     cluster.shard(C).slots.scripts.timer.time_limit.max = Duration::from_millis(400);

@@ -326,6 +326,24 @@ fn an_expired_member_is_returned_to_its_sender() {
 }
 
 #[test]
+fn a_batch_whose_commands_were_slow_has_time_for_its_votes() {
+    let mut cluster = cluster();
+    // A round of guesses would extend the batch's time.
+    cluster.disable_feature(RELEASE_0_6);
+    cluster.pause(replies(B, A));
+    let clients = submit_all(&mut cluster, ["<INCR k; INCR b; INCR d>"; 2]);
+    wait_millis(&mut cluster, 900);
+    cluster.pause(requests(A, C));
+    cluster.resume(replies(B, A));
+    wait_millis(&mut cluster, 300);
+    cluster.resume(requests(A, C));
+    wait_millis(&mut cluster, 200);
+    let replies = clients.map(|client| results(&mut cluster, client));
+    assert_eq!(replies, ["*3 :1 :1 :1", "*3 :2 :2 :2"]);
+    assert_eq!(counts(&mut cluster), (1, 2));
+}
+
+#[test]
 fn a_batch_is_not_staged_after_a_member_has_timed_out() {
     let mut cluster = cluster();
     cluster.shard(C).clients.forwarder.set_leader_wait(Duration::from_secs(1));

@@ -22,8 +22,8 @@ use crate::shard::protocol::failure::{Cause, Failure};
 use crate::shard::protocol::write_reply;
 use crate::shard::runtime::{call, task, wait};
 
-/// How long a batch may take until its `Commit`, so that a slot without a leader does not use up
-/// the time of the members that do not need it.
+/// How long a batch may take for its commands, and then again for its votes. A slot without a
+/// leader must not use up the time of the members that do not need it.
 pub(super) const FIRST_PHASE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Far below the limits at which a slot replaces replies with errors.
 pub(super) const BATCH_REPLY_BYTES_MAX: usize = 8 << 20;
@@ -63,7 +63,10 @@ pub(super) enum Outcome {
 struct Attempts<'a, 'm> {
     coordinator: &'a Coordinator,
     batch: &'a mut Batch<'m>,
+    /// The deadline of its commands.
     gives_up_at: Moment,
+    /// A member that goes back by then has half of its time left for attempts of its own.
+    returns_by: Moment,
     /// The version of the function libraries that the attempt uses.
     libraries: Option<u64>,
     /// The member whose own error has ended the attempt.
@@ -75,15 +78,15 @@ struct Attempts<'a, 'm> {
 impl Coordinator {
     /// Makes attempts until one commits, or the members should rather run alone.
     pub(super) async fn execute_batch(&self, batch: &mut Batch<'_>) -> Outcome {
-        // A member that goes back needs half of its time for attempts of its own.
         let now = task::now().moment;
-        let time_left = batch.deadline.map_or(Duration::MAX, |deadline| deadline.since(now));
+        let returns_by = batch.deadline.map_or(Moment::NEVER, |end| now + end.since(now) / 2);
         let contended_slots = batch.contended_slots.clone();
         let mut earlier = EarlierAttempts { contended_slots, ..EarlierAttempts::default() };
         let mut attempts = Attempts {
             coordinator: self,
             batch,
-            gives_up_at: now + FIRST_PHASE_TIME_MAX.min(time_left / 2),
+            gives_up_at: returns_by.min(now + FIRST_PHASE_TIME_MAX),
+            returns_by,
             libraries: None,
             failed_member: None,
             failed_slots: BTreeSet::new(),
@@ -125,12 +128,15 @@ impl Work for Attempts<'_, '_> {
     }
 
     fn conditions(&self, _: &EarlierAttempts) -> Conditions<'_> {
+        // A `Stage` that times out can leave the outcome unknown, so the votes get their own time.
+        let vote_deadline = self.returns_by.min(task::now().moment + FIRST_PHASE_TIME_MAX);
         Conditions {
             may_await_clock: false,
             may_await_libraries: false,
             libraries: self.libraries,
             origins: &self.batch.origins,
-            vote_deadline: None,
+            // Rounds of guesses may have extended the deadline further.
+            vote_deadline: call::deadline().max(Some(vote_deadline)),
         }
     }
 

@@ -111,7 +111,7 @@ impl Coordinator {
 
 /// Fails if the client of a submitted transaction may have got `UNKNOWN`. A client that gets that
 /// error later cannot read the old values, since they are locked.
-fn confirm_awaited(origins: &[PeerWrite]) -> Result<(), AttemptError> {
+pub(super) fn confirm_awaited(origins: &[PeerWrite]) -> Result<(), AttemptError> {
     let is_awaited =
         |origin| with_shard(|shard| shard.slots.is_awaited(&shard.env.context, origin));
     if origins.iter().all(is_awaited) { Ok(()) } else { Err(AttemptError::MustRunAlone) }

@@ -7,7 +7,7 @@ use piccolo_schema::ids::Slot;
 
 use super::Coordinator;
 use super::attempt::{Attempt, AttemptError};
-use super::commit::Conditions;
+use super::commit::{Conditions, confirm_awaited};
 use super::executed::Executed;
 use super::passes::can_guess;
 use super::time::TimeChoice;
@@ -107,6 +107,8 @@ impl Coordinator {
                 ControlFlow::Break(other) => return Ending::WithoutAttempt(other),
             };
             let result = async {
+                // The commit would fail, for example after a handover of the submission's slot.
+                confirm_awaited(work.conditions(earlier).origins)?;
                 let mut executed = work.execute(&mut attempt, earlier).await?;
                 let conditions = work.conditions(earlier);
                 self.commit(&mut attempt, &mut executed, conditions, || work.writes()).await?;
