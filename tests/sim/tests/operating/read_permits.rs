@@ -369,9 +369,13 @@ fn five_replicas_get_no_permit() {
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_long_script_does_not_await_a_revocation_in_every_slot() {
-    // After COPY, each call is a step of its own.
-    const SCRIPT: &str =
-        "redis.call('COPY','a','b')for\ti=1,3000\tdo\tassert(redis.call('INCR',i..'n'))end";
+    // After a MULTI's script in one slot, each call is a step of its own.
+    const COMMANDS: [&str; 4] = [
+        "MULTI",
+        "EVAL return(0) 1 a",
+        "EVAL for\ti=1,3000\tdo\tassert(redis.call('INCR',i..'n'))end 0",
+        "EXEC",
+    ];
     let mut world = hosts(1, 3);
     world.allow_gathering();
     start_all(&mut world, 3);
@@ -383,7 +387,7 @@ fn a_long_script_does_not_await_a_revocation_in_every_slot() {
     request(&mut world, HOLDER, &[format!("EXISTS {}", keys.join(" "))]);
     world.run(SECOND / 10);
     let started_at = world.time.now;
-    request(&mut world, LEADER, &[format!("EVAL {SCRIPT} 0")]);
+    request(&mut world, LEADER, &COMMANDS.map(String::from));
     let round_trips = world.time.now.since(started_at).as_millis() / 8;
     assert!((120..200).contains(&round_trips), "{round_trips}");
 }
