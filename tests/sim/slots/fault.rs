@@ -15,7 +15,7 @@ pub enum Fault {
     Join,
     /// A process is paused.
     Pause,
-    /// Links of a node are cut, in one of the [shapes](cut_shapes).
+    /// Links of a node are cut, in one of the shapes that `cut_shapes` lists.
     Cut(Condition),
     /// TCP to a node, from it, or both is cut, while UDP passes.
     TcpCut,
