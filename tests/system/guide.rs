@@ -91,7 +91,8 @@ fn the_getting_started_examples_work() {
     }
     for (start, outcome) in [
         ("load", "clients send"),
-        ("cut", "Failover complete"),
+        // A failover can end before node-2 is suspected. `heal` would then change no state.
+        ("cut", "node-2 is declared dead"),
         ("heal", "node-2 is alive"),
         ("pause", "node-2 runs again"),
         ("kill", "node-2 has exited"),
