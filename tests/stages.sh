@@ -217,10 +217,11 @@ run_system_tests() {
   need redis-server redis-cli prometheus chromium node ip openssl tcpdump curl "$PICCOLO_PYTHON"
   need_root
   # `cargo test` has run the others, on unoptimized programs.
-  local which=--ignored
-  [ "$full" = no ] || which=--include-ignored
-  run_test system "$which" --skip upgrade:: --skip autoscaler:: --skip switches_to_tls \
-    --test-threads=4 --show-output "$@"
+  local options=(--ignored)
+  # In CI's log, the figures of the passed tests would hide why a test has failed.
+  [ "$full" = no ] || options=(--include-ignored --show-output)
+  run_test system "${options[@]}" --skip upgrade:: --skip autoscaler:: --skip switches_to_tls \
+    --test-threads=4 "$@"
 }
 
 stage system 0 nodes "the Rust tests of tests/system, except those of system-data (root)"
