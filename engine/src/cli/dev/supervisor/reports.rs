@@ -165,15 +165,12 @@ impl Supervisor<'_> {
         if is_complete && views.iter().any(is_short) {
             return Some("replicas are being copied".into());
         }
-        // Leaders avoid the ends of a cut link until `heal`.
-        if cut_links().next().is_some() {
-            return None;
-        }
         let Some(ring) = cluster.probe().fetch_ring(&cluster.admin_addresses()) else {
             return Some("a node does not answer".into());
         };
+        let cut_ends: Vec<_> = cut_links().flat_map(<[usize; 2]>::from).map(node::name).collect();
         let handovers = views.iter().flat_map(|view| &view.handovers);
-        awaited_leaders(handovers, &ring.ranges, slots_led)
+        awaited_leaders(handovers, &cut_ends, &ring.ranges, slots_led)
     }
 
     /// Whether the node is starting, stopping or leaving.
@@ -185,17 +182,20 @@ impl Supervisor<'_> {
     }
 }
 
-/// Why leaders are still to return to one of the nodes in `slots_led`, while no link between those
-/// nodes is cut. Such a return copies no data, so the nodes do not count it as a migration.
+/// Why leaders are still to move to one of the nodes in `slots_led`. A handover copies no data, so
+/// the nodes do not count it as a migration.
 fn awaited_leaders<'a>(
     handovers: impl IntoIterator<Item = &'a Handover>,
+    cut_ends: &[String],
     target: &[RangeStatus],
     slots_led: &BTreeMap<String, u32>,
 ) -> Option<String> {
-    // The target placement avoids a node for some time after its fault has ended.
+    // The target placement avoids a node for some time after its fault has ended. It avoids the
+    // ends of a cut link until `heal`.
     let is_temporary = |it: &&Handover| {
         matches!(it.reason, HandoverReason::Link | HandoverReason::Recovering)
             && slots_led.contains_key(&it.from)
+            && !cut_ends.contains(&it.from)
     };
     if let Some(handover) = handovers.into_iter().find(is_temporary) {
         return Some(format!("leaders return to {} after a hold-down", handover.from));
@@ -215,6 +215,14 @@ mod tests {
 
     /// The result if `a` should lead 10 slots and `b` 6, and `b` leaves others to `a` for `reason`.
     fn awaited(reason: Option<HandoverReason>, slots_led: &[(&str, u32)]) -> Option<String> {
+        awaited_with_cut(&[], reason, slots_led)
+    }
+
+    fn awaited_with_cut(
+        cut_ends: &[String],
+        reason: Option<HandoverReason>,
+        slots_led: &[(&str, u32)],
+    ) -> Option<String> {
         let range = |first, last, owners: [&str; 2]| RangeStatus {
             first,
             last,
@@ -223,7 +231,7 @@ mod tests {
         let target = [range(0, 4, ["b", "a"]), range(5, 14, ["a", "b"]), range(15, 15, ["b", "a"])];
         let handover = reason.map(|reason| Handover::new("b".into(), reason, 2));
         let slots_led = slots_led.iter().map(|&(name, led)| (name.to_owned(), led)).collect();
-        awaited_leaders(&handover, &target, &slots_led)
+        awaited_leaders(&handover, cut_ends, &target, &slots_led)
     }
 
     #[test]
@@ -239,6 +247,13 @@ mod tests {
         let text = awaited(None, &[("a", 11), ("b", 5)]);
         assert_eq!(text.unwrap(), "leaders are still moving to b");
         assert_eq!(awaited(None, &[("a", 10), ("b", 6)]), None);
+    }
+
+    #[test]
+    fn leaders_are_awaited_until_they_have_left_the_end_of_a_cut_link() {
+        let awaited = |led| awaited_with_cut(&["b".into()], Some(HandoverReason::Link), led);
+        assert_eq!(awaited(&[("a", 9), ("b", 7)]).unwrap(), "leaders are still moving to a");
+        assert_eq!(awaited(&[("a", 10), ("b", 6)]), None);
     }
 
     #[test]
