@@ -40,8 +40,8 @@ impl MemoryLimit {
     #[cold]
     pub(crate) fn error(self) -> String {
         format!(
-            "LIMIT Script aborted: it needs more than {} MiB of memory. Raise script-memory-max, \
-             or do less in one script.",
+            "LIMIT Script aborted: it needs more than {} MiB of memory. Nothing was changed; \
+             raise script-memory-max, or do less in one script.",
             self.0 >> 20
         )
     }

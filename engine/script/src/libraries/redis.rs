@@ -16,8 +16,9 @@ const LOG_LINE_BYTES_MAX: usize = 1024;
 
 /// Aborts a cross-slot script that must wait for a reply where Luau cannot suspend it.
 const CANNOT_SUSPEND_ERROR: &str = "CROSSSLOT Script aborted: with keys in several slots it cannot \
-    call a command from a coroutine, a metamethod, or a callback such as that of string.gsub. Give \
-    the keys the same {hashtag}, or use a single-slot database (16 to 31).";
+    call a command from a coroutine, a metamethod, or a callback such as that of string.gsub. \
+    Nothing was changed; give the keys the same {hashtag}, or use a single-slot database (16 to \
+    31).";
 
 /// What `redis.error_reply` and `redis.status_reply` return unless they get exactly one string.
 const WRONG_ARGUMENTS_ERROR: &[u8] = b"ERR wrong number or type of arguments";
