@@ -252,6 +252,29 @@ fn a_script_that_moves_a_large_list_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
+fn too_long_a_reply_from_another_node_rolls_a_script_back() {
+    const SCRIPT: &str = "redis.call('set', KEYS[1], 'written') \
+        local keys = {} for i = 1, 80 do keys[i] = KEYS[2] end \
+        return #redis.call('mget', unpack(keys))";
+    let cluster = Cluster::start("scripts-long-reply", 3, &[]);
+    cluster.settle();
+    let mut rollbacks = 0;
+    for node in &cluster.nodes {
+        let mut client = node.connect();
+        client.call_all(&[["SET", "mark", "old"], ["SET", "long", &"x".repeat(1_000_000)]]);
+        let reply = client.call(&["EVAL", SCRIPT, "2", "mark", "long"]);
+        // At the key's leader, the reply need not fit in a frame.
+        if reply != Reply::Integer(80) {
+            assert!(reply.error().is_some_and(|it| it.starts_with("LIMIT ")), "{reply:?}");
+            assert_eq!(client.call(&["GET", "mark"]), Reply::bulk(b"old"));
+            rollbacks += 1;
+        }
+    }
+    assert!(rollbacks > 0);
+}
+
+#[test]
 #[ignore = "needs more time than `cargo test` has"]
 fn databases_and_scripts_are_in_the_wal_and_in_its_backup() {
     let case = folder("scripts-data");

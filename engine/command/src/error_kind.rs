@@ -19,6 +19,9 @@ pub const REQUEST_TOO_LONG_PREFIX: &str = "ERR a request of";
 /// The start of each error for a reply that exceeds its limit.
 const REPLY_TOO_LONG_PREFIX: &[u8] = b"-ERR the reply is longer";
 
+/// The start of the error for a reply that does not fit in a frame between nodes.
+pub(crate) const REMOTE_REPLY_TOO_LONG_PREFIX: &[u8] = b"-ERR the reply of ";
+
 /// The kinds of error reply that callers distinguish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplyErrorKind {
@@ -97,7 +100,9 @@ impl SizeError {
     /// Classifies a complete RESP reply; `None` if it is no such error.
     #[inline]
     pub fn of(reply: &[u8]) -> Option<Self> {
-        if reply.starts_with(REPLY_TOO_LONG_PREFIX) {
+        if reply.starts_with(REPLY_TOO_LONG_PREFIX)
+            || reply.starts_with(REMOTE_REPLY_TOO_LONG_PREFIX)
+        {
             return Some(Self::Reply);
         }
         (reply.starts_with(b"-CROSSSLOT") && reply == TransferSize::too_large_reply())

@@ -19,6 +19,7 @@ use crate::acl::audit::Audit;
 use crate::bad_argument::BadArgument;
 use crate::command_names::CommandNames;
 use crate::durability::Durability;
+use crate::error_kind::REMOTE_REPLY_TOO_LONG_PREFIX;
 use crate::in_slot;
 use crate::monitor::{Lines, Origin};
 use crate::pubsub::counts::SubscriberCounts;
@@ -467,6 +468,12 @@ impl ScriptRun<'_, '_> {
 /// What a script gets in place of a [`SizeError::Reply`].
 #[cold]
 pub(super) fn reply_limit_error(error: &[u8]) -> Vec<u8> {
+    // That error says that the command's writes have taken effect, but the script's may be undone.
+    let error = if error.starts_with(REMOTE_REPLY_TOO_LONG_PREFIX) {
+        b"-ERR the reply is too long for a script: request less at once"
+    } else {
+        error
+    };
     [b"-LIMIT", error["-ERR".len()..].trim_ascii_end(), b", or raise script-memory-max\r\n"]
         .concat()
 }

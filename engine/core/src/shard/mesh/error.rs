@@ -173,6 +173,12 @@ mod tests {
     }
 
     #[test]
+    fn scripts_recognize_a_reply_that_exceeds_a_frame() {
+        use piccolo_command::SizeError;
+        assert_eq!(SizeError::of(&ClusterError::ReplyTooLong(1).reply()), Some(SizeError::Reply));
+    }
+
+    #[test]
     fn a_reply_is_classified_by_its_error_code() {
         for reply in ["+OK\r\n", "$-1\r\n", "_\r\n", "*1\r\n-ERR inside\r\n", ""] {
             assert_eq!(CallResult::from_reply(reply.as_bytes()), CallResult::Ok, "{reply}");
