@@ -265,9 +265,13 @@ impl Cluster {
         is_changed
     }
 
-    /// Whether the node runs, and is neither paused nor cut off from all other nodes.
+    /// Whether the node runs, and is neither paused nor cut off from the largest group of nodes.
     fn is_reachable(&self, node: &Node) -> bool {
-        node.is_up() && !node.is_paused() && !self.cuts.isolates(node.index)
+        let runs = |node: &Node| node.is_up() && !node.is_paused();
+        let running: Vec<_> = self.nodes.iter().filter(|it| runs(it)).map(|it| it.index).collect();
+        runs(node)
+            && !self.cuts.isolates(node.index)
+            && !self.cuts.leaves_in_minority(node.index, &running)
     }
 
     /// The members according to a reachable node. The proxy learns their ids.

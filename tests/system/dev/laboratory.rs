@@ -89,6 +89,12 @@ fn both_ends_of_a_cut_link_serve_all_keys() {
     dev.enter("cut 1 2");
     assert_eq!(leaders(&dev.expect_leaders()), ["node-3"]);
     dev.assert_keys(&[1, 2]);
+    // Without its other link too, node-1 is cut off, and its view of the members does not count.
+    dev.enter("cut 1 3");
+    let report = dev.expect_leaders();
+    assert!(report.contains("node-1 is declared dead"), "{report}");
+    assert!(!report.contains("node-3 is declared dead"), "{report}");
+    dev.assert_keys(&[2, 3]);
     dev.interrupt();
 }
 

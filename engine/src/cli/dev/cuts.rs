@@ -45,6 +45,25 @@ impl Cuts {
             || self.links.contains(&(one.min(other), one.max(other)))
     }
 
+    /// Whether the cuts partition the `running` nodes, and another side is larger than `node`'s.
+    pub(super) fn leaves_in_minority(&self, node: usize, running: &[usize]) -> bool {
+        if self.links.is_empty() {
+            return false;
+        }
+        let size = self.group_size(node, running);
+        size * 2 < running.len() && running.iter().any(|&it| self.group_size(it, running) > size)
+    }
+
+    /// The number of `running` nodes that `node` reaches, directly or through others, with itself.
+    fn group_size(&self, node: usize, running: &[usize]) -> usize {
+        let (mut group, mut unvisited) = (BTreeSet::from([node]), vec![node]);
+        while let Some(from) = unvisited.pop() {
+            let linked = running.iter().filter(|&&to| !self.separates(Some(from), Some(to)));
+            unvisited.extend(linked.filter(|&&to| group.insert(to)));
+        }
+        group.len()
+    }
+
     /// The single links that are cut.
     pub(super) fn links(&self) -> impl Iterator<Item = (usize, usize)> {
         self.links.iter().copied()
@@ -63,6 +82,20 @@ mod tests {
             assert_eq!(cuts.separates(Some(one), Some(other)), is_cut, "{one} {other}");
             assert_eq!(cuts.separates(Some(other), Some(one)), is_cut, "{other} {one}");
         }
+    }
+
+    #[test]
+    fn cut_links_put_only_the_smaller_side_of_a_partition_in_the_minority() {
+        let minority = |links: &[(usize, usize)], running: &[usize]| -> Vec<usize> {
+            let cuts = Cuts { links: links.iter().copied().collect(), ..Cuts::default() };
+            running.iter().copied().filter(|&node| cuts.leaves_in_minority(node, running)).collect()
+        };
+        assert_eq!(minority(&[(0, 1), (0, 2)], &[0, 1, 2]), [0]);
+        let two_from_three = [(0, 2), (0, 3), (0, 4), (1, 2), (1, 3), (1, 4)];
+        assert_eq!(minority(&two_from_three, &[0, 1, 2, 3, 4]), [0, 1]);
+        // A third node relays, and neither of two equal sides is the minority.
+        assert!(minority(&[(0, 1)], &[0, 1, 2]).is_empty());
+        assert!(minority(&[(0, 1)], &[0, 1]).is_empty());
     }
 
     #[test]

@@ -206,7 +206,8 @@ fn awaited_leaders<'a>(
     };
     // A node may lead more, in place of an absent one.
     let (name, _) = slots_led.iter().find(|(name, led)| **led < slots_intended(name))?;
-    Some(format!("leaders are still moving to {name}"))
+    let advice = if cut_ends.is_empty() { "" } else { ", which a cut may prevent until `heal`" };
+    Some(format!("leaders are still moving to {name}{advice}"))
 }
 
 #[cfg(test)]
@@ -252,7 +253,8 @@ mod tests {
     #[test]
     fn leaders_are_awaited_until_they_have_left_the_end_of_a_cut_link() {
         let awaited = |led| awaited_with_cut(&["b".into()], Some(HandoverReason::Link), led);
-        assert_eq!(awaited(&[("a", 9), ("b", 7)]).unwrap(), "leaders are still moving to a");
+        let text = awaited(&[("a", 9), ("b", 7)]).unwrap();
+        assert_eq!(text, "leaders are still moving to a, which a cut may prevent until `heal`");
         assert_eq!(awaited(&[("a", 10), ("b", 6)]), None);
     }
 
