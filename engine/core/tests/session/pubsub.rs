@@ -141,12 +141,15 @@ fn a_script_with_too_many_events_disconnects_their_subscribers_at_most_every_fiv
     let mut node = Node::new(None);
     node.call(node.client, "CONFIG SET notify-keyspace-events E$");
     let script = "for i=1,600 do redis.call('incr',KEYS[1]) end";
-    for (wait_millis, is_closed) in [(100, true), (100, false), (5000, true)] {
+    // A disconnect is delayed by 400 ms, to cover all elections of one failover.
+    for (wait_millis, is_closed) in [(500, true), (500, false), (5000, true)] {
         let subscriber = node.connect();
         node.call(subscriber, "SUBSCRIBE __keyevent@0__:expired");
         node.call(node.client, &format!("EVAL \"{script}\" 1 {}", "k".repeat(60_000)));
-        node.wait(wait_millis);
-        node.call(node.client, "");
+        for _ in 0..wait_millis / 100 {
+            node.wait(100);
+            node.call(node.client, "");
+        }
         let actions: Vec<_> = std::iter::from_fn(|| node.shard.next_action()).collect();
         assert_eq!(actions.contains(&Action::Close(subscriber)), is_closed);
     }
