@@ -368,7 +368,9 @@ fn redis_benchmark_flags_and_urls_work() {
         let line = line.replace("PORT", &server.port.to_string());
         assert_eq!(json(&line.split(' ').collect::<Vec<_>>())["operations"], 70, "{line}");
     }
-    assert!(String::from_utf8_lossy(&loadgen(&["run", "-h"]).stdout).contains("-h, --host"));
+    let help = |flag| String::from_utf8_lossy(&loadgen(&["run", flag]).stdout).into_owned();
+    assert!(help("-h").contains("Usage: loadgen run"), "without a host, -h prints the help");
+    assert!(help("--help").contains("-h, --host"));
 }
 
 #[test]
