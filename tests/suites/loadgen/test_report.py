@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import statistics
 import subprocess
 from xml.etree import ElementTree
 
@@ -104,8 +105,11 @@ def test_a_comparison_shows_each_target_with_its_name_as_text(shown, results):
     page = shown["compare.html"]
     assert page["scripts"] == 0 and page["text"].startswith("redis vs. <script>")
     assert all(page["charts"][chart]["lines"] == 2 for chart in CHARTS)
-    first, second = (one["figures"][0]["value"] for one in results["compare.html"]["targets"])
-    ratio = second["median"] / first["median"]
+    first, second = (
+        [run["operations_per_second"] for run in target["runs"]]
+        for target in results["compare.html"]["targets"]
+    )
+    ratio = statistics.median(mine / theirs for mine, theirs in zip(second, first, strict=True))
     assert f"({ratio:.2f}x)" in page["text"]
 
 
