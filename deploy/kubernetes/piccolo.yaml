@@ -51,7 +51,7 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: piccolo
-          image: piccolo:0.7.0-dev
+          image: piccolo:0.8.0-dev
           args:
             - serve
             - --join=piccolo-0.piccolo-nodes:7380,piccolo-1.piccolo-nodes:7380,piccolo-2.piccolo-nodes:7380

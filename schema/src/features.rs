@@ -193,6 +193,10 @@ pub const CACHE: u64 = 1 << 58;
 #[doc(hidden)]
 pub const RELEASE_0_7: u64 = 1 << 59;
 
+/// The node has the capabilities that release 0.8.0 adds.
+#[doc(hidden)]
+pub const RELEASE_0_8: u64 = 1 << 60;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -213,6 +217,7 @@ pub const SUPPORTED: u64 = DATABASES
     | RELEASE_0_5
     | RELEASE_0_6
     | RELEASE_0_7
+    | RELEASE_0_8
     | RENAMES
     | RESERVED_VOTES
     | ENCRYPTED_GOSSIP

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::features::{CACHE, RELEASE_0_5, RELEASE_0_6, SUPPORTED};
+use crate::features::{CACHE, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, SUPPORTED};
 
 /// What an earlier release can read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,6 +36,11 @@ impl Release {
         Self {
             version: (0, 6),
             features: Self::OLDEST.features | RELEASE_0_5 | RELEASE_0_6 | CACHE,
+            directory_format: 10,
+        },
+        Self {
+            version: (0, 7),
+            features: Self::OLDEST.features | RELEASE_0_5 | RELEASE_0_6 | RELEASE_0_7 | CACHE,
             directory_format: 10,
         },
     ];

@@ -13,7 +13,7 @@ const BITS_OF_0_4: u64 = Release::OLDEST.features;
 const STATE_BITS_PER_RELEASE_MAX: usize = 1;
 
 /// The feature bit of the next release. Only this bit keeps something new from all releases.
-const UNRELEASED_BIT: &str = "RELEASE_0_7";
+const UNRELEASED_BIT: &str = "RELEASE_0_8";
 /// The variants of `ShardMessage` in release 0.6.0.
 const RELEASED_SHARD_MESSAGES: usize = 31;
 /// The files that define what a directory stores, and how many lines did so in release 0.6.0.
