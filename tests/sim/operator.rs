@@ -5,10 +5,17 @@ use std::time::Duration;
 use piccolo_core::shard::MigrationBudget;
 use piccolo_gossip::RemoveError;
 
+use crate::reply::Value;
 use crate::world::World;
 
 /// The drain timeout, like `--drain`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Whether the cluster of a random seed has a user. Half of them do, independently of the settings
+/// that follow from the seed's remainders.
+pub(crate) fn has_user(seed: u64) -> bool {
+    seed.count_ones() % 2 == 1
+}
 
 impl World {
     /// Sets `--move-steps-per-second` of the nodes that run.
@@ -19,6 +26,12 @@ impl World {
                 thread.shard.set_migration_budget(budget);
             }
         }
+    }
+
+    /// Creates the user `app`. From then on, a node serves only with a lease on the user table.
+    pub fn add_user(&mut self) {
+        let reply = self.call("ACL SETUSER app on >secret ~* &* +@all");
+        assert!(matches!(reply, Value::Status(_)), "{reply:?}\n{}", self.describe());
     }
 
     /// Stops a process gracefully for a restart, as SIGTERM does.

@@ -41,7 +41,7 @@ impl Unavailable {
             Self::Leaving => "this node is leaving or stopping",
             Self::Stalled => "a shard has not run for seconds: see `SLOWLOG GET` and the load",
             Self::Slots => "most slots take no writes through this node: see `piccolo status`",
-            Self::Users => "this node cannot confirm its users with a majority of the members",
+            Self::Users => "this node cannot confirm its users with a majority of their voters",
             Self::Links => "this node cannot reach slots that others serve: see `piccolo status`",
         }
     }
@@ -64,6 +64,12 @@ pub struct ServiceStatus {
     pub slots_lacking_disks: u32,
     /// The node admits no commands, because its users may be outdated.
     pub are_users_unconfirmed: bool,
+    /// The members that vote on changes of users; empty unless the cluster has users.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub user_voters: Vec<String>,
+    /// While the users are unconfirmed: the absent members that must return or be removed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub users_await: Vec<String>,
     /// Slots await a migration or a replica, and none has made progress for 15 s.
     pub are_moves_stalled: bool,
     /// The limits that clients of this node have reached within about a minute.

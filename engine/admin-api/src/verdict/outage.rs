@@ -46,11 +46,21 @@ pub(super) fn outage_finding(
         let slots = count_phrase(service.slots_unreadable as usize, "slot", "slots");
         format!("reads and writes of {slots} fail: {}", fault_advice(cluster))
     } else if service.are_users_unconfirmed {
-        format!("commands fail, because {}", Unavailable::Users.as_str())
+        let advice = advice_for_users(&service.users_await);
+        format!("commands fail, because {}{advice}", Unavailable::Users.as_str())
     } else {
         return None;
     };
     Some(Grade::Down.finding(text))
+}
+
+/// How to confirm the users while these members are absent.
+fn advice_for_users(awaited: &[String]) -> String {
+    if awaited.is_empty() {
+        return String::new();
+    }
+    let names = join_names(&abridged(awaited));
+    format!(": start {names}; run `piccolo remove NAME` for each one that cannot return")
 }
 
 /// What a node without a cluster is waiting for.

@@ -198,7 +198,10 @@ impl Node {
         self.pause_pops(now, is_drained || is_last || self.leave.is_drain_slow);
         // Only a member can open links, which it needs to put popped elements back.
         let have_pops_ended = self.state.shard_totals.popping_shards == 0;
-        let is_done = is_drained && have_pops_ended && self.leave.have_answers_arrived(now);
+        let is_done = is_drained
+            && have_pops_ended
+            && self.leave.have_answers_arrived(now)
+            && !self.awaits_vote_handover(now);
         if self.state.has_resigned(is_done, now) {
             self.depart(now);
         } else if is_last && (have_pops_ended || !self.has_dead_member()) {

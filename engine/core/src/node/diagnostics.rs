@@ -63,6 +63,8 @@ impl Node {
         let mut status = self.service.status(&self.state, &self.links);
         status.are_users_unconfirmed =
             self.service.are_users_overdue() && self.are_users_unconfirmed();
+        (status.user_voters, status.users_await) = self.user_voters_and_awaited_members();
+        status.users_await.retain(|_| status.are_users_unconfirmed);
         status.is_electing = self.is_electing();
         status.is_read_only = self.is_read_only();
         if status.is_read_only {

@@ -62,7 +62,7 @@ impl Node {
         } else if !has_majority {
             Some("this node sees no majority of the members: see `piccolo members`".into())
         } else if self.are_users_unconfirmed() {
-            Some("this node cannot confirm its users with a majority of the members".into())
+            Some("this node cannot confirm its users with a majority of their voters".into())
         } else if stranded > 0 && self.state.members.roll.calls != PollMode::Never {
             // All members are live, or one would be awaited: the recovery poll is about to end.
             let slots = count_phrase(stranded as usize, "slot waits", "slots wait");

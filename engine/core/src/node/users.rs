@@ -1,16 +1,23 @@
 //! Connects the [users](crate::users) to the membership.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use piccolo_gossip::{Member, Refused, State};
-use piccolo_schema::features::{HAS_USER_TABLE, USER_VOTERS, USERS};
-use piccolo_schema::ids::Slot;
+use piccolo_schema::features::{HAS_USER_TABLE, RELEASE_0_8, USER_VOTERS, USERS, has};
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
 use super::credentials::Credentials;
 use super::{Node, NodeState};
-use crate::register::{MemberView, Presence, Replica, Voters};
+use crate::register::{Cliques, MemberView, Presence, Replica, Voters};
+use crate::shard::TargetPlacement;
+use crate::simulation::Path;
 use crate::users::SharedUsers;
+
+/// How long a node without slots stays for the handover of its vote, which bad disks can prevent.
+const VOTE_HANDOVER_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The node's users, and what it has last told them.
 #[derive(Debug)]
@@ -18,6 +25,33 @@ pub(super) struct NodeUsers {
     shared: Arc<SharedUsers>,
     /// `None` until the node knows the leader of some slot.
     voters: Option<Voters>,
+    /// The latest cliques, and the placement and the absent members from which they follow.
+    cliques: Option<(Arc<Cliques>, Arc<TargetPlacement>, BTreeSet<NodeId>)>,
+    /// Since when only the handover of its vote has kept the node from exiting.
+    handover_since: Option<Moment>,
+}
+
+impl NodeUsers {
+    /// The nodes that may vote. Like the slots, the votes move only once the ring has settled.
+    fn cliques(&mut self, state: &NodeState, now: Moment) -> Arc<Cliques> {
+        if !has(state.gossip.features(), RELEASE_0_8) {
+            // A node of 0.7.0 would undo any other choice.
+            let present = state.members().filter(|it| !member_view(state, it, now).is_overdue);
+            return Cliques::of_all(present.map(|it| it.name.clone())).into();
+        }
+        if !state.target.settled {
+            return Arc::default();
+        }
+        let absent = || state.members().filter(|it| !it.state.is_live());
+        let ids: BTreeSet<NodeId> = absent().map(|it| it.id).collect();
+        self.cliques.take_if(|it| !Arc::ptr_eq(&it.1, &state.target) || it.2 != ids);
+        let compute = || {
+            let names: BTreeSet<&str> = absent().map(|it| it.name.as_str()).collect();
+            let cliques = Cliques::of_placement(&state.target.placement, |it| !names.contains(it));
+            (cliques.into(), state.target.clone(), ids)
+        };
+        self.cliques.get_or_insert_with(compute).0.clone()
+    }
 }
 
 impl Node {
@@ -27,7 +61,7 @@ impl Node {
         shared.with_replica(Replica::await_members);
         self.state.connect_cache(&shared);
         self.connect_settings(shared.clone());
-        self.users = Some(NodeUsers { shared, voters: None });
+        self.users = Some(NodeUsers { shared, voters: None, cliques: None, handover_since: None });
         self.advertise_user_table(self.state.last_tick);
     }
 
@@ -47,6 +81,22 @@ impl Node {
     /// Whether the node cannot serve clients, because its users may be out of date.
     pub(super) fn are_users_unconfirmed(&self) -> bool {
         self.users.as_ref().is_some_and(|it| it.shared.confirmed_until() <= self.state.last_tick)
+    }
+
+    /// Whether a node that has handed over its slots must stay until the voters have changed.
+    pub(super) fn awaits_vote_handover(&mut self, now: Moment) -> bool {
+        let Some(users) = &mut self.users else { return false };
+        if !users.shared.with_replica(|replica| replica.is_vote_awaited(now)) {
+            users.handover_since.take().inspect(|_| Path::VoteHandover.count());
+            return false;
+        }
+        now.since(*users.handover_since.get_or_insert(now)) < VOTE_HANDOVER_TIME_MAX
+    }
+
+    /// The voters of the user table, and the absent members that keep it from being confirmed.
+    pub(super) fn user_voters_and_awaited_members(&self) -> (Vec<String>, Vec<String>) {
+        let read = |it: &mut Replica<_>| (it.voter_names(), it.awaited_members());
+        self.users.as_ref().map(|it| it.shared.with_replica(read)).unwrap_or_default()
     }
 
     /// Tells the other nodes that this one has a user table, so that a joining node waits for it.
@@ -104,6 +154,8 @@ impl Node {
             has_three: self.state.members.has_three,
             members: with_users().map(view).collect(),
             nodes: voting().map(|member| member.id).collect(),
+            cliques: users.cliques(&self.state, now),
+            has_stopping_member: with_users().any(|it| it.returns && it.state.is_live()),
             dead: with_users().filter(|it| !it.state.is_live()).map(|member| member.id).collect(),
             has_old_member: expected.any(|member| member.features & USERS == 0),
             awaits_leader: false,
@@ -133,5 +185,7 @@ pub(super) fn member_view(state: &NodeState, member: &Member, now: Moment) -> Me
         _ => Presence::Live,
     };
     let lists_voters = member.features & USER_VOTERS != 0;
-    MemberView { id: member.id, presence, is_overdue, is_retired, has_disk, lists_voters }
+    let holds_slots = state.report_of(member.id).is_some_and(|it| it.held_slots > 0);
+    let id = member.id;
+    MemberView { id, presence, is_overdue, is_retired, has_disk, holds_slots, lists_voters }
 }

@@ -68,7 +68,6 @@ impl Node {
         members.bonds = self.state.heartbeats.leases().clone();
         self.warn_of_minority(&members, now);
         self.retirement_proposer.observe(&self.state, now);
-        self.update_user_voters(now);
         self.update_settings(now);
         self.propose_changes_of_members(now);
         self.state.gossip.set_reachable_until(self.peer_reachability_deadlines(now));
@@ -87,6 +86,7 @@ impl Node {
         if self.pacing.take_due_placement(&self.state, now) {
             self.refresh_target_placement(now);
         }
+        self.update_user_voters(now);
         self.lease_peers.choose(&mut self.state, now);
     }
 

@@ -1,9 +1,11 @@
 //! The members that can vote on changes, as gossip reports them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use piccolo_schema::ids::NodeId;
 
+use super::Cliques;
 use crate::quorum::{Tie, is_quorum};
 
 /// Whether a member runs, or may run again.
@@ -30,6 +32,8 @@ pub(crate) struct MemberView {
     pub(crate) is_retired: bool,
     /// It has a data directory, so it can lead slots after a restart without all other members.
     pub(crate) has_disk: bool,
+    /// It reports a replica of some slot.
+    pub(crate) holds_slots: bool,
     /// Its version reads tables that list their voters.
     pub(crate) lists_voters: bool,
 }
@@ -62,8 +66,12 @@ pub(crate) struct Voters {
     /// The members that count toward the membership's majority, sorted by name. They are the voters
     /// of a table that lists none.
     pub(crate) nodes: Vec<NodeId>,
+    /// The nodes among which a table lists its voters. While there are none, it keeps its list.
+    pub(crate) cliques: Arc<Cliques>,
     /// The members that are not live.
     pub(crate) dead: BTreeSet<NodeId>,
+    /// Some live member is stopping.
+    pub(crate) has_stopping_member: bool,
     /// Some member's version lacks the register.
     pub(crate) has_old_member: bool,
     /// The node knows no slot's leader, so it only exchanges tables, and has no lease.

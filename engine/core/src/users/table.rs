@@ -113,7 +113,7 @@ impl Value for Users {
     const MERGE: MergePolicy<Self> = MergePolicy::Replace;
     const ERRORS: Errors = Errors {
         busy: "BUSY too many changes of users are waiting. Nothing was changed.",
-        no_majority: "CLUSTERDOWN a change of users needs a majority of the members, and the first \
+        no_majority: "CLUSTERDOWN a change of users needs a majority of the voters, and the first \
             change needs all of them, each with a working disk if it has a directory. Nothing was \
             changed; see `piccolo status`.",
         unknown: "UNKNOWN too few members have confirmed the change of users, which may still take \

@@ -28,6 +28,7 @@ mod slow_nodes;
 mod status;
 mod subscribers;
 mod teams;
+mod user_voters;
 mod workers;
 
 use std::ops::Range;

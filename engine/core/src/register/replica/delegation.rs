@@ -31,9 +31,10 @@ impl<V: Value> Replica<V> {
 
     /// The only member that this node has to poll for its lease; `None` if it must poll all.
     pub(super) fn lease_source(&self, now: Moment) -> Option<NodeId> {
+        // Any node may have to change the voters, for which it must know who answers.
         let needs_no_quorum = self.delegates_leases()
             && self.confirmed_until > now + LEASE_LEFT_MIN
-            && self.are_voters_current(now);
+            && self.reconfiguration.is_done;
         self.first_live_member().filter(|it| needs_no_quorum && *it != self.voters.me)
     }
 
@@ -60,20 +61,5 @@ impl<V: Value> Replica<V> {
 
     fn first_live_member(&self) -> Option<NodeId> {
         self.voters.members.values().find(|it| it.presence == Presence::Live).map(|it| it.id)
-    }
-
-    /// Otherwise any node may have to change the voters, for which it must know who answers.
-    fn are_voters_current(&self, now: Moment) -> bool {
-        let Some(config) = &self.table.config else { return false };
-        !config.is_joint()
-            && self.voters.members.iter().all(|(name, member)| {
-                let listed = config.current.get(name);
-                if member.presence == Presence::Live {
-                    member.lists_voters
-                        && self.voter_id_of(member.id, now).is_none_or(|id| listed == Some(&id))
-                } else {
-                    listed.is_none() || !member.is_overdue && member.presence != Presence::Departed
-                }
-            })
     }
 }

@@ -6,7 +6,7 @@ use piccolo_schema::time::Moment;
 use super::Replica;
 use crate::register::Value;
 use crate::register::voter_config::{VoterConfig, VoterId, VoterList};
-use crate::register::voters::{Presence, majority_value};
+use crate::register::voters::{MemberView, Presence, majority_value};
 
 impl<V: Value> Replica<V> {
     /// The greatest value that a quorum has reached: a majority of each list, or else all members.
@@ -18,13 +18,23 @@ impl<V: Value> Replica<V> {
         of: impl Fn(NodeId) -> T,
     ) -> T {
         let of_majorities = config.lists().map(|list| self.list_value(list, now, &of)).min();
-        // A retired member that stays listed could be part of a majority.
-        let is_listed = |name| config.lists().any(|list| list.contains_key(name));
-        let members = self.voters.members.iter();
-        let members =
-            members.filter(|(name, it)| it.may_serve() || it.may_return() && is_listed(*name));
-        let of_all = members.map(|(_, it)| of(it.id)).min().filter(|_| self.knows_all_members(now));
+        let of_all = self.needed_members(config).map(|(_, it)| of(it.id)).min();
+        let of_all = of_all.filter(|_| self.knows_all_members(now));
         of_majorities.flatten().max(of_all).unwrap_or_default()
+    }
+
+    /// The absent members without which the others would be a quorum.
+    pub(crate) fn awaited_members(&self) -> Vec<String> {
+        let needed = self.table.config.iter().flat_map(|config| self.needed_members(config));
+        needed.filter(|(_, it)| it.presence != Presence::Live).map(|it| it.0.clone()).collect()
+    }
+
+    /// The members that are a quorum together. A retired one that stays listed could be part of a
+    /// majority.
+    fn needed_members(&self, config: &VoterConfig) -> impl Iterator<Item = (&String, &MemberView)> {
+        let is_listed = move |name: &String| config.lists().any(|list| list.contains_key(name));
+        let members = self.voters.members.iter();
+        members.filter(move |(name, it)| it.may_serve() || it.may_return() && is_listed(name))
     }
 
     /// The end of the lease from these confirmations. In a cache, half of each list renews

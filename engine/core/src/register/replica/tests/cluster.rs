@@ -14,7 +14,8 @@ use rand::{RngExt, SeedableRng};
 
 use super::SECOND;
 use crate::register::{
-    MemberView, Origin, Outcome, Presence, Replica, Table, Value, Vote, VoterPolicy, Voters,
+    Cliques, MemberView, Origin, Outcome, Presence, Replica, Table, Value, Vote, VoterPolicy,
+    Voters,
 };
 use crate::users::{StoredSettings, Users};
 
@@ -132,6 +133,7 @@ impl<V: Value> Cluster<V> {
             is_overdue: false,
             is_retired: false,
             has_disk: true,
+            holds_slots: true,
             lists_voters: true,
         };
         edit(&mut member);
@@ -226,6 +228,8 @@ impl<V: Value> Cluster<V> {
             voters.has_table |= has_table && member.may_serve();
             voters.members.insert(index.to_string(), member);
         }
+        let present = voters.members.iter().filter(|(_, it)| !it.is_overdue);
+        voters.cliques = Cliques::of_all(present.map(|(name, _)| name.clone())).into();
         voters.all_leaders = self.leaders.iter().map(|it| self.members[*it].id).collect();
         voters.has_three =
             voters.members.values().filter(|it| it.presence != Presence::Departed).count() >= 3;

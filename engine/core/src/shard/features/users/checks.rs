@@ -20,7 +20,7 @@ use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::encode_command;
 
 pub(crate) const UNCONFIRMED_USERS_ERROR: &str = "CLUSTERDOWN this node cannot confirm its users \
-    with a majority of the members. Nothing was changed; see `piccolo status`.";
+    with a majority of their voters. Nothing was changed; see `piccolo status`.";
 
 /// The state of a command that waits for the lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -113,7 +113,7 @@ impl Clients {
         let subscribing = self.messaging.subscriptions.unconfirmed().map(|(client, ..)| client);
         waiting.extend(subscribing.filter(|_| is_over));
         if is_over && env.context.index == 0 && pops_paused_at.is_none() {
-            let text = "this node cannot confirm its users with a majority of the members, so it \
+            let text = "this node cannot confirm its users with a majority of their voters, so it \
                         serves no clients: see `piccolo status`";
             env.context.warn(text.to_owned());
         }
