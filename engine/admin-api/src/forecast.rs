@@ -66,6 +66,9 @@ pub struct Loss {
     pub keeps_majorities: bool,
     /// Whether the remaining nodes would be a quorum of the members.
     pub keeps_member_quorum: bool,
+    /// Whether the remaining nodes could not confirm the cluster's users, and so would not serve.
+    #[serde(default)]
+    pub loses_user_quorum: bool,
     /// Whether the remaining nodes could recreate all lost replicas.
     pub repairs: bool,
     /// The same in words, with the node, worker or zone whose loss is worst.

@@ -33,6 +33,8 @@ pub(super) struct Forecast<'a> {
     is_only_rebalancing: bool,
     /// The names of the absent members that nothing waits for.
     former_members: BTreeSet<&'a String>,
+    /// The voters of the user table in the order of their names, as indexes into `nodes` if they run.
+    user_voters: Vec<Option<usize>>,
 }
 
 /// A running member.
@@ -104,7 +106,10 @@ impl<'a> Forecast<'a> {
             || nodes.iter().any(|it| it.health.moves.slots_left > 0);
         let is_retired = |name| diagnostics.member_details.get(name).is_some_and(|it| it.retired);
         let former = status.members.iter().filter(|it| it.lapsed || is_retired(&it.name));
+        let user_voters =
+            diagnostics.service.user_voters.iter().map(|it| indexes.get(it).copied()).collect();
         Self {
+            user_voters,
             status,
             nodes,
             ranges,

@@ -12,10 +12,13 @@ use piccolo_ring::zones::zone_limit;
 
 use super::{Forecast, Node, Range};
 
+const NO_USER_QUORUM: &str = "no, the voters on users would have no quorum without";
+
 /// What a loss costs. The order of the fields makes the worst outcome the greatest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Outcome {
     loses_majority: bool,
+    loses_user_quorum: bool,
     loses_member_quorum: bool,
     repair: Repair,
 }
@@ -67,17 +70,23 @@ impl Forecast<'_> {
             |it: &&Node<'_>| active.contains(&it.member.name) && it.member.state != Suspect;
         let running = || self.nodes.iter().filter(is_running);
         let worst = |kind: &str, domain: for<'n> fn(&'n Node<'_>) -> Option<&'n String>| {
-            let mut sizes = BTreeMap::<_, usize>::new();
-            for name in running().filter_map(domain).filter(|name| !name.is_empty()) {
-                *sizes.entry(name).or_default() += 1;
-            }
-            let (name, lost) = sizes.into_iter().max_by_key(|(_, size)| *size)?;
+            let names: BTreeSet<_> = running().filter_map(domain).collect();
+            let outcome = |name| {
+                let is_lost = |node: &Node<'_>| domain(node) == Some(name);
+                let lost = running().filter(|it| is_lost(it)).count();
+                let is_minority = 2 * (running().count() - lost) <= active.len();
+                (is_minority, self.loses_user_quorum(|it| is_lost(&self.nodes[it])), lost, name)
+            };
+            let (is_minority, loses_user_quorum, _, name) =
+                names.into_iter().filter(|name| !name.is_empty()).map(outcome).max()?;
             let mut loss = Loss::default();
-            loss.keeps_member_quorum = 2 * (running().count() - lost) > active.len();
-            loss.text = if loss.keeps_member_quorum {
-                "yes, and its keys become misses".into()
-            } else {
+            (loss.keeps_member_quorum, loss.loses_user_quorum) = (!is_minority, loses_user_quorum);
+            loss.text = if is_minority {
                 format!("no, the active nodes would have no majority without {kind}{name}")
+            } else if loses_user_quorum {
+                format!("{NO_USER_QUORUM} {kind}{name}")
+            } else {
+                "yes, and its keys become misses".into()
             };
             Some(loss)
         };
@@ -86,6 +95,17 @@ impl Forecast<'_> {
         survival.zone = worst("zone ", |it| Some(&it.member.zone));
         survival.worker = worst("worker ", |it| it.worker.as_ref());
         Some(survival)
+    }
+
+    /// Whether too few voters of the user table would remain. Half of them suffice in a cache, or
+    /// with the first by name.
+    fn loses_user_quorum(&self, is_lost: impl Fn(usize) -> bool) -> bool {
+        let survives = |voter: &Option<usize>| {
+            voter.is_some_and(|it| !is_lost(it) && self.nodes[it].member.state != Suspect)
+        };
+        let Some(first) = self.user_voters.first() else { return false };
+        let survivors = self.user_voters.iter().filter(|it| survives(it)).count();
+        2 * survivors + usize::from(self.is_cache || survives(first)) <= self.user_voters.len()
     }
 
     /// `None` unless every node's worker is known.
@@ -102,7 +122,7 @@ impl Forecast<'_> {
                 loss.text += ": run equally many nodes on each worker, or raise --max-memory";
             }
         } else if self.has_misplaced_replicas
-            && !outcome.loses_member_quorum
+            && !outcome.loses_user_quorum
             && topology.zone_limit.is_none()
             && let Some((name, _)) = workers.iter().find(|(_, it)| 2 * it.len() >= topology.voters)
         {
@@ -160,7 +180,9 @@ impl<'a> Topology<'a> {
         let can_receive = |node: &usize| survives(node) && nodes[*node].member.weight > 0;
         let zones = self.zones.values().map(|it| it.iter().copied().filter(can_receive).collect());
         let receivers: Vec<Vec<_>> = zones.filter(|zone: &Vec<_>| !zone.is_empty()).collect();
-        Outcome { loses_majority, loses_member_quorum, repair: self.repair(affected, &receivers) }
+        let loses_user_quorum = self.forecast.loses_user_quorum(|node| !survives(&node));
+        let repair = self.repair(affected, &receivers);
+        Outcome { loses_majority, loses_user_quorum, loses_member_quorum, repair }
     }
 
     /// The most of these replicas that one leader can use: those whose node, disk and link work.
@@ -220,11 +242,13 @@ impl Outcome {
         let mut loss = Loss::default();
         loss.keeps_majorities = !self.loses_majority;
         loss.keeps_member_quorum = !self.loses_member_quorum;
+        loss.loses_user_quorum = self.loses_user_quorum;
         loss.repairs = !self.loses_majority && self.repair == Repair::Complete;
         loss.text = match self.repair {
             _ if self.loses_majority => format!("no, slots would have no majority without {lost}"),
+            _ if self.loses_user_quorum => format!("{NO_USER_QUORUM} {lost}"),
             _ if self.loses_member_quorum => {
-                format!("no, the members would have no quorum without {lost}")
+                format!("yes, but the members would have no quorum without {lost}")
             }
             Repair::NoRoom => format!("yes, but with no room to recreate the replicas of {lost}"),
             Repair::TooFewNodesOrZones => "yes, but with nowhere to recreate its replicas".into(),

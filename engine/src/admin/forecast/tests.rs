@@ -202,6 +202,21 @@ fn survival(status: &Status) -> (String, String) {
 }
 
 #[test]
+fn survival_counts_the_voters_of_the_user_table() {
+    for (zones, voters, node, zone) in [
+        ("abca", "n0 n1 n2", true, true),
+        ("abca", "n0 n1 n2 n3", true, false),
+        ("abc", "dead n0 n1 n2", false, false),
+    ] {
+        let (status, mut diagnostics) = (cluster(zones, 10), Diagnostics::default());
+        diagnostics.service.user_voters = voters.split(' ').map(String::from).collect();
+        let survival = Forecast::of(&status, &diagnostics).survival().unwrap();
+        let survives = [survival.node, survival.zone.unwrap()].map(|it| it.text.starts_with("yes"));
+        assert_eq!(survives, [node, zone], "{zones} with the voters {voters}");
+    }
+}
+
+#[test]
 fn survival_needs_majorities_and_repair_needs_room_in_an_allowed_zone() {
     let (repairs, no_room, no_majority) = ("yes, with room", "with no room", "no majority");
     for (zones, percent, node, zone) in [
