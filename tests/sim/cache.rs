@@ -18,6 +18,7 @@ pub use testbed::Testbed;
 
 pub use crate::faults::Condition;
 use crate::messaging::Findings;
+use crate::operator::has_user;
 use crate::world::World;
 
 /// The hosts for nodes that join later.
@@ -107,12 +108,16 @@ fn random_cluster(seed: u64, sizes: &[usize]) -> Testbed {
     let nodes = sizes[rng.random_range(0..sizes.len())];
     let shards = (0..nodes + SPARE_HOSTS).map(|_| [1, 1, 1, 1, 2, 2, 3][rng.random_range(0..7)]);
     let shards: Vec<u16> = shards.collect();
-    let mut world = World::cache(seed, &shards, rng.random());
+    let mut world = World::cache(seed, &shards, rng.random::<bool>() || has_user(seed));
     // Slow links let the messages of different nodes overtake each other.
     if rng.random_bool(0.3) {
         world.network.conditions.delay_micros.1 = rng.random_range(1000..30_000);
     }
-    Testbed::new(world, nodes)
+    let mut testbed = Testbed::new(world, nodes);
+    if has_user(seed) {
+        testbed.world.add_user();
+    }
+    testbed
 }
 
 /// Runs until a moment before, during or after a failover. If slots may migrate, it often stops

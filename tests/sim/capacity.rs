@@ -13,6 +13,7 @@ use crate::client::{Expected, Workload};
 use crate::cluster::StartMode;
 use crate::history::{Kind, Register};
 use crate::messaging::Findings;
+use crate::operator::has_user;
 use crate::reply::{Value, command};
 use crate::traffic::overwrite;
 use crate::world::{World, start_all};
@@ -224,6 +225,9 @@ pub fn run_seed(seed: u64, has_local_reads: bool) -> Findings {
     let members = zones.len() - SPARE_HOSTS;
     let policy = if seed % 7 == 6 { Policy::AllLru } else { Policy::Refuse };
     let mut cluster = FullCluster::new(seed, zones, members, policy, seed.is_multiple_of(3));
+    if has_user(seed) {
+        cluster.world.add_user();
+    }
     let large = "x".repeat(cluster.world.time.random_below(LIMIT_BYTES / 4) + 1);
     cluster.call(0, &["SELECT 16", &format!("SET large {large}")]);
     let percent = if policy.evicts() { 97 } else { 60 + cluster.world.time.random_below(27) };

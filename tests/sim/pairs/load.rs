@@ -69,7 +69,7 @@ impl Load {
         world.add_transaction_clients(&Options { kinds, ..Options::default() });
         world.messaging = Clients::new(&ROLES, 0, &mut world.time);
         if setup.has_users {
-            world.call("ACL SETUSER app on >secret ~* &* +@all");
+            world.add_user();
         }
         world.prepare_messaging();
         world.create_tokens();

@@ -40,7 +40,7 @@ impl Setup {
             shards: (0..hosts).map(|_| [1, 1, 1, 1, 2, 2, 3][rng.random_range(0..7)]).collect(),
             has_zones: nodes > 3,
             sync: [None, everysec, everysec, Some(SyncPolicy::Always)][rng.random_range(0..4)],
-            has_users: rng.random_bool(0.4),
+            has_users: rng.random_bool(0.5),
             evicts: rng.random_bool(0.3),
             // With the shorter one, a dead node's replicas are recreated during the case.
             down_grace: [2 * SECOND, 30 * SECOND][rng.random_range(0..2)],

@@ -26,6 +26,7 @@ use crate::cluster::StartMode;
 use crate::conditions::NetworkConditions;
 use crate::faults::Condition;
 use crate::local_reads::ReadCounts;
+use crate::operator::has_user;
 use crate::status_check::StatusCheck;
 use crate::world::{World, start_all};
 use settings::Settings;
@@ -148,12 +149,18 @@ impl Simulation {
         let never = (settings.has_unsynced_disks && replicas == 3).then_some(SyncPolicy::Never);
         if let Some(sync) = sync.or(never) {
             (0..=nodes).for_each(|host| world.give_drive(host, Persistence::Keys, sync));
+        } else if has_user(seed) {
+            let sync = SyncPolicy::default();
+            (0..=nodes).for_each(|host| world.give_drive(host, Persistence::Members, sync));
         }
         if has_home {
             world.allow_gathering();
         }
         start_all(&mut world, nodes);
         world.settle(60 * SECOND);
+        if has_user(seed) {
+            world.add_user();
+        }
         if has_home {
             world.gather_leaders(rng.random_range(0..nodes));
         }
