@@ -56,8 +56,23 @@ impl<'a> TeamRules<'a> {
             rosters.entry(team.expect("some number is unused")).or_default().push(member);
         }
         self.honor_claims(&mut rosters, absent, claims);
-        let seats = rosters.iter().flat_map(|(team, all)| all.iter().map(move |it| (it, team)));
-        seats.map(|(member, team)| (member.name.clone(), *team)).collect()
+        teams_of(&rosters)
+    }
+
+    /// As [`Self::assign`]. In addition, a `retired` member keeps its claim while that place is
+    /// vacant, so that it returns to the slots that its disk still has.
+    pub fn assign_with_retired(
+        &self,
+        present: &[&Candidate],
+        absent: &[&Candidate],
+        retired: &[&Candidate],
+        claims: &Teams,
+    ) -> Teams {
+        let mut rosters = Rosters::new();
+        let others = self.assign(present, absent, claims);
+        self.honor_claims(&mut rosters, &[present, absent].concat(), &others);
+        self.honor_claims(&mut rosters, retired, claims);
+        teams_of(&rosters)
     }
 
     /// The next step in merging incomplete teams: a member of the emptiest team, and a team that is
@@ -134,6 +149,11 @@ impl<'a> TeamRules<'a> {
             && count_zones(team()) + room >= self.zones
             && count_workers(team(), self.workers) + room >= self.worker_count
     }
+}
+
+fn teams_of(rosters: &Rosters<'_>) -> Teams {
+    let seats = rosters.iter().flat_map(|(team, all)| all.iter().map(move |it| (it, team)));
+    seats.map(|(member, team)| (member.name.clone(), *team)).collect()
 }
 
 fn count_zones<'a>(members: impl Iterator<Item = &'a Candidate>) -> usize {

@@ -78,11 +78,11 @@ impl TeamState {
         let older =
             state.members().filter(|it| is_older(it) && (it.state.is_live() || is_on_ring(it)));
         self.older_members = older.map(|it| it.name.clone()).collect();
-        let is_gone = |it: &Member| {
-            it.state == State::Left && !it.has_stopped() || state.retirements.is_retired(it)
-        };
+        let has_left = |it: &Member| it.state == State::Left && !it.has_stopped();
+        let is_retired = |it: &&Member| state.retirements.is_retired(it);
         // After an outage, the ring lacks the members that have not started yet.
-        let has_team = |it: &&Member| !is_gone(it) && self.stored.contains_key(&it.name);
+        let has_team =
+            |it: &&Member| !has_left(it) && !is_retired(it) && self.stored.contains_key(&it.name);
         self.are_required = self.is_wanted && state.members().filter(has_team).count() > replicas;
         if !self.is_wanted || self.prevented_by().is_some() {
             self.due = (!self.is_wanted && !self.stored.is_empty()).then(Teams::new);
@@ -99,10 +99,14 @@ impl TeamState {
         let may_return = |it: &&Member| is_absent(it) || !is_on_ring(it);
         let absent: Vec<_> =
             state.members().filter(has_team).filter(may_return).map(candidate).collect();
-        let mut teams = rules.assign(&present, &Vec::from_iter(&absent), &self.stored);
+        let retired: Vec<_> = state.members().filter(is_retired).map(candidate).collect();
+        let (absent, retired) = (Vec::from_iter(&absent), Vec::from_iter(&retired));
+        let assign =
+            |claims: &Teams| rules.assign_with_retired(&present, &absent, &retired, claims);
+        let mut teams = assign(&self.stored);
 
-        // A new node that reuses a former member's name must not find that member's team.
-        let gone = state.members().filter(|it| is_gone(it)).map(|it| &it.name);
+        // A new node with the name of a member that has left must not find that member's team.
+        let gone = state.members().filter(|it| has_left(it)).map(|it| &it.name);
         let mut names = present.iter().map(|it| &it.name).chain(gone);
         let is_stored = names.all(|name| teams.get(name) == self.stored.get(name));
         if !is_stored || !is_at_rest(state, now) {
@@ -116,7 +120,7 @@ impl TeamState {
             if let Some((member, team)) = rules.next_merge(&present, &teams) {
                 let mut merged = teams.clone();
                 merged.insert(member.name.clone(), team);
-                self.due = Some(rules.assign(&present, &Vec::from_iter(&absent), &merged));
+                self.due = Some(assign(&merged));
             } else {
                 self.changing_at = now;
             }

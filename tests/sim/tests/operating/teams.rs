@@ -225,6 +225,44 @@ fn a_reused_name_takes_a_vacancy_instead_of_its_former_team() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn retired_nodes_return_to_their_former_teams() {
+    for_seeds("retired_nodes_return_to_their_former_teams", 0..4, |seed| {
+        let world = &mut hosts(seed, seed % 2 == 0);
+        start_with_teams(world, 6);
+        let before = teams(world);
+        let away = if seed < 2 { [3, 0] } else { [0, 3] };
+        assert_ne!(before["node-0"], before["node-3"]);
+        away.iter().for_each(|host| world.terminate(*host));
+        world.drain(&away);
+        world.run_until("both are retired", LONG, |world| {
+            away.iter().all(|host| world.has_logged(1, &format!("node-{host} is retired")))
+        });
+        for host in away {
+            settle(world);
+            join(world, host);
+        }
+        assert_eq!(teams(world), before);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_retired_node_does_not_displace_its_replacement() {
+    for_seeds("a_retired_node_does_not_displace_its_replacement", SEEDS, |seed| {
+        let world = &mut hosts(seed, true);
+        start_with_teams(world, 6);
+        world.kill(0);
+        world.run_until("it is retired", LONG, |world| world.has_logged(1, "node-0 is retired"));
+        join(world, 6);
+        let mut expected = teams(world);
+        join(world, 0);
+        expected.insert("node-0".into(), 3);
+        assert_eq!(teams(world), expected);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn an_older_node_may_enter_three_nodes_beside_a_retired_member() {
     for_seeds("an_older_node_may_enter_three_nodes_beside_a_retired_member", SEEDS, |seed| {
         let world = &mut hosts(seed, false);
