@@ -80,6 +80,17 @@ impl World {
         self.take_node_actions(host);
     }
 
+    /// Ends the drain of a stopping process, as a second SIGTERM does. Returns the number of slots
+    /// for whose loss it exits with 1.
+    pub fn expire_drain(&mut self, host: usize) -> u64 {
+        let now = self.time.now;
+        let instance = self.instance(host);
+        instance.node.leave_without_draining(instance.clock(now).moment);
+        let lost_slots = instance.node.slots_lost_at_departure();
+        self.take_node_actions(host);
+        lost_slots
+    }
+
     /// Runs until these stopping processes have exited, forcing them after the drain timeout.
     pub fn drain(&mut self, hosts: &[usize]) {
         let until = self.time.now + DRAIN_TIMEOUT;

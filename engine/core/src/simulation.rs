@@ -41,7 +41,7 @@ paths! {
     ADMINISTRATION:
         AwaitedEarlierCommand, CommandCheckedAgain, ForbiddenCommit, CanceledWriteOfAbsentNode;
     /// The paths that `sim autoscaler` must reach.
-    RETIREMENT: Retirement, ReturnFromRetirement, TeamsChange, VoteHandover;
+    RETIREMENT: Retirement, ReturnFromRetirement, TeamsChange, VoteHandover, AwaitedFirstReplicas;
     /// The paths that `sim capacity` must reach.
     CAPACITY: QueuedLearnerCheckpoint;
     /// The paths that `sim cache` must reach.

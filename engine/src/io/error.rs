@@ -170,6 +170,16 @@ pub enum ServeError {
     /// Gossip found a conflict with another node or cluster, so this node must exit.
     #[error("{0}")]
     Fatal(piccolo_gossip::Fatal),
+    /// The node has stopped with keys that were only in its memory, while other members stay.
+    #[error(
+        "this node has stopped with the last replica of {slots} of the slots, whose keys are lost \
+         unless a node that is stopping or down saves them: raise --drain, stop fewer nodes at \
+         once, or use `piccolo leave`"
+    )]
+    LostSlots {
+        /// The number of those slots.
+        slots: u64,
+    },
     /// Gossip rejects the configuration.
     #[error("{0}")]
     Gossip(piccolo_gossip::ConfigError),
@@ -185,7 +195,7 @@ impl ServeError {
     /// supervisors retry: by then the port may be free, or the interface up.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::System(_) | Self::InUse { .. } => 1,
+            Self::System(_) | Self::InUse { .. } | Self::LostSlots { .. } => 1,
             Self::Listen { error, .. } if error.kind() != io::ErrorKind::PermissionDenied => 1,
             Self::Disk { error, .. } if error.is_transient() => 1,
             _ => 2,

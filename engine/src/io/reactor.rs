@@ -239,7 +239,11 @@ impl Reactor {
                 report(Progress::Stopping);
             }
             if let Some(stop) = self.poll_exit(now) {
-                return Ok(ServeError::result_for_stop_reason(stop)?);
+                ServeError::result_for_stop_reason(stop)?;
+                return match self.node.slots_lost_at_departure() {
+                    0 => Ok(()),
+                    slots => Err(ServeError::LostSlots { slots }.into()),
+                };
             }
         }
     }

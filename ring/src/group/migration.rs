@@ -81,6 +81,36 @@ impl Group {
             })
     }
 
+    /// This leader's next step toward a group of at most `voters_max` voters that the voter
+    /// `survivor` leads, because the others are going away. `None` if no step is possible now.
+    pub fn next_step_toward_survivor(
+        &self,
+        survivor: NodeId,
+        voters_max: usize,
+        presence: &dyn Fn(NodeId) -> Presence,
+    ) -> Option<Step> {
+        if !self.serves() || !self.config_committed() {
+            return Some(Step::Wait);
+        }
+        let is_away = |node: NodeId| node != self.me && presence(node) == Presence::Away;
+        if survivor != self.me && (is_away(survivor) || !self.is_synced(survivor)) {
+            return None;
+        }
+        let voters = self.config.voters.iter().copied();
+        if voters.len() <= voters_max {
+            return Some(if survivor == self.me {
+                Step::Settled
+            } else {
+                Step::Transfer(survivor)
+            });
+        }
+        // Unreachable voters go first, since the remaining voters must commit the removal.
+        let others = voters.clone().filter(|node| ![self.me, survivor].contains(node));
+        let surplus = others.max_by_key(|node| is_away(*node))?;
+        let reachable = voters.clone().filter(|node| *node != surplus && !is_away(*node));
+        (2 * reachable.count() >= voters.len()).then_some(Step::Remove(surplus))
+    }
+
     /// The next membership step that is possible now. In order: remove a stray learner or surplus
     /// voter, add a learner, promote, resync, and then reserve a vote or remove a leaving voter.
     /// With a placeholder, resyncing a voter comes before adding a learner.

@@ -24,6 +24,8 @@ pub(crate) struct ShardReport {
     pub(crate) replicas_to_hand_over: u64,
     /// Replicas that are the only ones of their slots.
     pub(crate) sole_replicas: u64,
+    /// Replicas of slots whose other voters are all stopping, or not alive.
+    pub(crate) last_replicas: u64,
     pub(crate) inactive_replicas: u64,
     /// Slots that the shard should lead or hold, and does not yet.
     pub(crate) missing_slots: u64,

@@ -51,6 +51,7 @@ pub(super) struct DepartureState {
     has_submissions: bool,
     /// When the last of them was found answered.
     submissions_ended_at: Option<Moment>,
+    lost_slots: u64,
 }
 
 impl DepartureState {
@@ -146,6 +147,12 @@ impl Node {
             finished: self.state.has_left,
             blocked_because: self.leave_blocked_because(),
         })
+    }
+
+    /// The number of slots whose last replica was in this node's memory when it departed, while
+    /// other members stayed.
+    pub fn slots_lost_at_departure(&self) -> u64 {
+        self.leave.lost_slots
     }
 
     /// Why the node cannot leave: a link is down, no member can take its slots, or its pops do not
@@ -278,6 +285,10 @@ impl Node {
         if self.state.config.keeps != Persistence::Keys {
             self.outputs
                 .extend(warning.filter(|_| !self.state.is_standalone).map(NodeAction::Warn));
+            let stays = |it: &Member| it.state.is_live() && it.said != State::Leaving;
+            if self.state.members().any(|it| it.id != self.me() && stays(it)) {
+                self.leave.lost_slots = self.state.shard_totals.last;
+            }
         } else if held > 0 && !self.state.gossip.me().returns {
             self.state.gossip.stay_expected(now);
             self.outputs.push(NodeAction::Warn(advice::unfinished_leave_warning(held)));

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use piccolo_gossip::State;
 use piccolo_schema::time::Moment;
 
 use super::NodeState;
@@ -63,9 +62,7 @@ pub(super) fn common_pace(state: &NodeState) -> Pace {
         // A passive peer shares no slot with this node, and its report may be old.
         let is_passive = state.heartbeats.is_passive(member.id);
         slowest = slowest.min(if is_passive { pace.max(Pace::Full) } else { pace });
-        // Gossip does not announce a stop during a leave.
-        has_stopping_member |= member.said == State::Leaving
-            && (member.returns || report.is_some_and(|it| it.is_stopping));
+        has_stopping_member |= state.is_stopping(member);
     }
     // A stopping node waits for the steps of other leaders too, but only until `--drain` ends.
     if has_stopping_member { slowest.max(Pace::Full) } else { slowest }

@@ -129,6 +129,14 @@ impl NodeState {
             .filter(stays)
     }
 
+    /// Whether a live member has only a short time to hand over its slots.
+    pub(super) fn is_stopping(&self, member: &Member) -> bool {
+        // Gossip does not announce a stop during a leave.
+        member.state.is_live()
+            && member.said == State::Leaving
+            && (member.returns || self.report_of(member.id).is_some_and(|it| it.is_stopping))
+    }
+
     /// Whether a member is stopping, or has stopped, for a restart within the grace period. A
     /// removed member is not: it never announced `Left` itself.
     pub(super) fn is_restarting(&self, member: &Member, now: Moment) -> bool {

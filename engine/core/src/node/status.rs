@@ -35,6 +35,8 @@ pub struct Observed {
     pub replicas: u64,
     /// Slots of which this node holds the only replica.
     pub sole: u64,
+    /// Replicas of slots whose other voters are all stopping, or not alive.
+    pub last: u64,
     /// Inactive replicas whose data no other disk is known to have.
     pub shelved: u64,
     /// Whether the disk is slow, full or failing.
@@ -55,6 +57,7 @@ impl Observed {
             leaderless: shards.sum(|it| it.census.leaderless_slots),
             replicas: shards.sum(|it| it.replicas_to_hand_over),
             sole: shards.sum(|it| it.sole_replicas),
+            last: shards.sum(|it| it.last_replicas),
             shelved: shards.sum(|it| it.inactive_replicas),
             has_disk_trouble: shards.disk_fault_code() > 0,
             visitors,

@@ -232,12 +232,15 @@ impl Node {
         let is_old =
             |member: &&Member| member.state.is_live() && member.features & COLLECTIONS == 0;
         let old = self.state.gossip.members().filter(is_old).map(|member| member.id).collect();
+        let stops = |it: &&Member| it.has_stopped() || self.state.is_stopping(it);
+        let stopping = self.state.expected_members().filter(stops).map(|it| it.id).collect();
         Members {
             unlinked: self.links.peers_with_link_down(&self.state, &peers),
             nodes,
             peers,
             gone,
             over,
+            stopping,
             full,
             least_room,
             majority,

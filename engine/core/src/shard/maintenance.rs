@@ -29,6 +29,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::peers::silence::LivenessChanges;
 use crate::shard::protocol::replica::{PollMessage, ReplicaMessage};
+use crate::shard::replicas::first_replica::may_change_last_replicas;
 use crate::shard::replicas::pending_checks::ReplicaEvent;
 use census::Census;
 use census::slot_count::SlotCounter;
@@ -117,14 +118,17 @@ impl Maintenance {
         if before.roll != context.members.roll {
             self.polls.cancel_all();
         }
-        if context.target.leaving {
+        if context.target.leaving || may_change_last_replicas(before, &context.members) {
             slots.pending_checks.needs_recount.extend(slots.partition.slots());
         }
         let to_check = &mut slots.pending_checks.slots_to_check_for_migration;
         self.migrations.queue.recheck_priorities(to_check);
         // A leaving member that was a suspect is leaving again, with no new target placement.
         let starts_leaving = |id| context.members.is_leaving(id) && !before.is_leaving(id);
-        if context.members.nodes.iter().any(|node| starts_leaving(node.id)) {
+        if context.members.nodes.iter().any(|node| starts_leaving(node.id))
+            || !context.members.stopping.is_subset(&before.stopping)
+        {
+            self.migrations.expect_first_replicas();
             to_check.extend(slots.partition.slots());
         }
     }

@@ -24,6 +24,7 @@ pub(crate) mod durable_voter;
 mod effects;
 pub(crate) mod eviction;
 pub(crate) mod fast_path;
+pub(crate) mod first_replica;
 mod groups;
 mod held_requests;
 mod large_changes;

@@ -27,6 +27,7 @@ mod slot_map;
 mod slow_nodes;
 mod status;
 mod subscribers;
+mod team_stops;
 mod teams;
 mod user_voters;
 mod workers;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use piccolo_command::Command;
 use piccolo_gossip::State;
 use piccolo_resp::Args;
-use piccolo_ring::group::is_placeholder;
+use piccolo_ring::group::{is_placeholder, placeholder_for};
 use piccolo_ring::placement::Placement;
 use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::NodeId;
@@ -59,6 +59,8 @@ pub struct Members {
     /// The subset of `gone` that is known to have exited or to hold no data: nodes that left, were
     /// removed by an operator, or have a newer instance. A node that is only dead may still return.
     pub over: BTreeSet<NodeId>,
+    /// Members that exit soon even if they still hold replicas, or that have stopped.
+    pub stopping: BTreeSet<NodeId>,
     /// Nodes that are above their memory limit, or were and have not yet freed enough. The value is
     /// their usage in percent of the limit.
     pub full: BTreeMap<NodeId, u32>,
@@ -151,6 +153,11 @@ impl Members {
     /// Whether a member is leaving the cluster, and so migrating all its slots away.
     pub(crate) fn is_leaving(&self, node: NodeId) -> bool {
         self.nodes.iter().any(|view| view.id == node && view.state == State::Leaving)
+    }
+
+    /// Whether a voter is one of the `stopping` members, or the placeholder for one.
+    pub(crate) fn is_stopping(&self, voter: NodeId) -> bool {
+        self.stopping.iter().any(|it| voter == *it || voter == placeholder_for(*it))
     }
 
     /// The node that holds the vote of `voter`; `None` for a placeholder without a successor.

@@ -8,6 +8,7 @@
 
 pub(crate) mod budget;
 mod diff;
+mod first_replicas;
 mod handovers;
 mod leave_order;
 mod queue;
@@ -30,7 +31,10 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::backup::leader::pauses_transfers;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::transactions::leader::stored::has_transactions_unsupported_by;
+use crate::shard::replicas::first_replica::{FirstReplica, is_stopping};
+use crate::simulation::Path;
 use budget::{MigrationBudget, Priority};
+use first_replicas::FirstReplicas;
 use queue::MigrationQueue;
 use snapshots::SnapshotSender;
 
@@ -108,9 +112,17 @@ impl Migrations {
         }
     }
 
+    /// Makes further replicas wait again, because another member has begun to leave or to stop.
+    pub(super) fn expect_first_replicas(&mut self) {
+        self.queue.first_replicas = FirstReplicas::default();
+    }
+
     /// Decides whether this shard waits for other leaving nodes.
     pub(super) fn check_leave_order(&mut self, slots: &Replicas, env: &ShardEnv) {
         self.queue.leave_order.check_if_due(slots, env);
+        if !self.queue.slots_awaiting_unreachable_node.is_empty() {
+            self.queue.first_replicas.check_if_due(slots, env);
+        }
     }
 
     /// Checks the next few slots that are withheld from a node of an old release. No event reports
@@ -251,7 +263,7 @@ impl Migrations {
         if !self.queue.has_startable_migration() {
             return;
         }
-        if env.context.is_cache() && slots.is_stopping_without_disk(&env.context) {
+        if env.context.is_cache() && is_stopping(&env.context) {
             // The keys that are still here at the end of `--drain` are lost.
             self.queue.refill_steps();
         }
@@ -328,6 +340,9 @@ impl Migrations {
                     && !env.context.target.leaving
                     && env.peers.has_queued_messages()
             }
+            Step::Learn(_) | Step::Remove(_) if self.awaits_first_replicas(slots, env, slot) => {
+                true
+            }
             Step::Learn(node) if slots.is_admission_deferred(env, slot, node) => true,
             Step::Learn(node) if slots.awaits_vote_transfer(env, slot, node) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) => {
@@ -345,6 +360,14 @@ impl Migrations {
             Step::Settled | Step::Reserve { .. } => false,
         };
         must_wait || !slots.has_disks_for_step(env, slot, step)
+    }
+
+    /// Whether a slot has its first new replica, and other slots may still lack theirs.
+    fn awaits_first_replicas(&self, slots: &Replicas, env: &ShardEnv, slot: Slot) -> bool {
+        let waits = !self.queue.first_replicas.have_ended
+            && slots.first_replica(env, slot) == Some(FirstReplica::Leads);
+        Path::AwaitedFirstReplicas.count_if(waits);
+        waits
     }
 
     /// Whether `to` could fail to take over, or has only just transferred the slot here.
@@ -392,6 +415,11 @@ fn priority_of(slots: &Replicas, env: &ShardEnv, slot: Slot) -> Priority {
     };
     if !env.context.target.leaving && !lacks_replicas(|it| it == Presence::Here) {
         Priority::Balance
+    } else if slots.first_replica(env, slot).is_some_and(|it| it != FirstReplica::Leads)
+        // A leave yields to clients, but its repairs must not.
+        && (is_stopping(&env.context) || !lacks_replicas(|it| it != Presence::Away))
+    {
+        Priority::FirstReplica
     } else if lacks_replicas(|it| it != Presence::Away) {
         Priority::Repair
     } else {

@@ -17,6 +17,7 @@ use piccolo_store::SlotTable;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Replicas;
+use super::first_replica::is_stopping;
 use super::observer::Observer;
 use super::reservations::{unevictable_bytes, unevictable_part};
 use super::substitutes::is_same_member;
@@ -95,13 +96,13 @@ impl<O: Observer> Replicas<O> {
     fn room_request(&self, context: &Context, slot: Slot, node: NodeId) -> Option<RoomRequest> {
         let config = self.group(slot).filter(|_| uses_admission(context))?.config();
         let tables = &self.local_slots[self.slot_index(slot)].table;
+        let is_first_learner = config.learners.first().is_none_or(|it| *it == node);
         if tables.is_empty()
             || config.has_voter(node)
-            || self.is_about_to_lose_slot(context, &config.voters)
+            || is_first_learner && self.may_exceed_limit(context, config, node)
         {
             return None;
         }
-        let is_first_learner = config.learners.first().is_none_or(|it| *it == node);
         let purpose = if config.voters.iter().any(|it| is_same_member(context, *it, node)) {
             Purpose::Return
         } else if self.lacks_second_voter(slot) && is_first_learner {
@@ -115,24 +116,6 @@ impl<O: Observer> Replicas<O> {
         request.saved_unevictable_bytes =
             unevictable_part(tables, context.memory.policy, SlotTable::saved_bytes);
         Some(request)
-    }
-
-    /// Whether this node has no disk, and is stopping. A stop during a leave shows only in
-    /// `is_about_to_depart`, since the node is off the ring already.
-    pub(crate) fn is_stopping_without_disk(&self, context: &Context) -> bool {
-        let Context { members, target, me, .. } = context;
-        target.leaving
-            && self.feed.disk.is_none()
-            && (members.is_about_to_depart
-                || target.placement.candidates().iter().any(|it| it.id == *me))
-    }
-
-    /// Whether this node is stopping without a disk while no other voter stays. It cannot wait for
-    /// room as a leaving node can, and a full node is better than lost keys.
-    fn is_about_to_lose_slot(&self, context: &Context, voters: &[NodeId]) -> bool {
-        let members = &context.members;
-        self.is_stopping_without_disk(context)
-            && voters.iter().all(|it| members.is_leaving(*it) || members.is_down(*it))
     }
 
     /// Handles a node's answer to a request for room.
@@ -193,7 +176,7 @@ impl<O: Observer> Replicas<O> {
 
     /// Expires requests, and retries the nodes that have refused slots, one after the other.
     pub(crate) fn tick_admissions(&mut self, env: &mut ShardEnv) {
-        if self.is_stopping_without_disk(&env.context) {
+        if is_stopping(&env.context) {
             // A short drain would end before the next retry.
             for node in self.admissions.refused_slots_by_node.keys().copied().collect::<Vec<_>>() {
                 self.forget_obsolete_refusals(&env.context, node);

@@ -269,6 +269,9 @@ impl<O: Observer> Replicas<O> {
             // A handover chooses among the owners, so the migration leaves the leader in place.
             target.to_mut().sort_by_key(|owner| *owner != context.me);
         }
+        if let Some(step) = self.next_step_for_first_replica(env, group, &target) {
+            return Some(step);
+        }
         let presence = |node| self.presence_for_migration(env, slot, node);
         let stays = |node| {
             keeps_vote(context, group, node) || is_removed_later(context, group, &target, node)

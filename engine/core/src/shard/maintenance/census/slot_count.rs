@@ -8,6 +8,7 @@ use piccolo_store::slot_set::SlotSet;
 use crate::shard::context::Context;
 use crate::shard::features::leader::Replicas;
 use crate::shard::replicas::durable_voter::is_kept_at_stop;
+use crate::shard::replicas::first_replica::is_last_replica;
 
 /// Limit on the slots that one turn checks: a few tenths of a millisecond.
 const CHECKS_PER_TURN_MAX: usize = Slot::COUNT as usize / 8;
@@ -21,6 +22,8 @@ pub(crate) struct SlotCounter {
     kept_at_stop: SlotSet,
     /// Slots whose replica here is the only member of its group.
     with_sole_replica: SlotSet,
+    /// Slots whose other voters are all stopping, or not alive.
+    with_last_replica: SlotSet,
     /// Slots that this node should hold or lead, but does not.
     pub(crate) slots_missing_here: SlotSet,
     /// Those of them for which it has no room, and so does not wait.
@@ -34,6 +37,7 @@ struct SlotStatus {
     has_replica: bool,
     is_kept_at_stop: bool,
     has_sole_replica: bool,
+    has_last_replica: bool,
     /// This node should hold or lead the slot, but does not.
     is_replica_missing: bool,
     is_refused: bool,
@@ -54,6 +58,7 @@ impl SlotCounter {
             report.replicas = self.with_replica.len() as u64;
             report.replicas_to_hand_over = report.replicas - self.kept_at_stop.len() as u64;
             report.sole_replicas = self.with_sole_replica.len() as u64;
+            report.last_replicas = self.with_last_replica.len() as u64;
             report.inactive_replicas = slots.inactive_replica_count();
             report.missing_slots = (self.slots_missing_here.len() - self.refused.len()) as u64;
             report.unrouted_slots = self.slots_without_known_leader.len() as u64;
@@ -78,6 +83,7 @@ impl SlotCounter {
             has_replica: self.with_replica.contains(slot),
             is_kept_at_stop: self.kept_at_stop.contains(slot),
             has_sole_replica: self.with_sole_replica.contains(slot),
+            has_last_replica: self.with_last_replica.contains(slot),
             is_replica_missing: self.slots_missing_here.contains(slot),
             is_refused: self.refused.contains(slot),
             has_no_known_leader: self.slots_without_known_leader.contains(slot),
@@ -88,6 +94,7 @@ impl SlotCounter {
         self.with_replica.set(slot, status.has_replica);
         self.kept_at_stop.set(slot, status.is_kept_at_stop);
         self.with_sole_replica.set(slot, status.has_sole_replica);
+        self.with_last_replica.set(slot, status.has_last_replica);
         self.slots_missing_here.set(slot, status.is_replica_missing);
         self.refused.set(slot, status.is_refused);
         self.slots_without_known_leader.set(slot, status.has_no_known_leader);
@@ -102,6 +109,7 @@ fn compute_slot_status(slots: &Replicas, context: &Context, slot: Slot) -> SlotS
         has_replica: group.is_some(),
         is_kept_at_stop: group.is_some_and(|group| is_kept_at_stop(context, group)),
         has_sole_replica: group.is_some_and(|group| group.is_alone()),
+        has_last_replica: group.is_some_and(|group| is_last_replica(context, group)),
         is_replica_missing,
         is_refused: is_replica_missing && slots.reservations.has_refused(slot),
         has_no_known_leader: !slots.routes.get(slot).leader.is_some(),

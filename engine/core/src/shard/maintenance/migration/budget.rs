@@ -62,11 +62,14 @@ pub(super) enum Priority {
     Leave,
     /// The slot has fewer replicas than there are nodes for.
     Repair,
+    /// All voters of the slot are leaving, and it cannot do without them yet.
+    FirstReplica,
 }
 
 impl Priority {
     /// From the first to go to the last.
-    pub(super) const ALL: [Self; 3] = [Self::Repair, Self::Leave, Self::Balance];
+    pub(super) const ALL: [Self; 4] =
+        [Self::FirstReplica, Self::Repair, Self::Leave, Self::Balance];
 
     /// Whether it ignores a pause and the bandwidth limit.
     pub(super) fn is_urgent(self) -> bool {

@@ -8,6 +8,7 @@ use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
 use super::budget::{MigrationBudget, Priority, Throttle};
+use super::first_replicas::FirstReplicas;
 use super::leave_order::LeaveOrder;
 use super::remaining::RemainingWork;
 
@@ -32,6 +33,7 @@ pub(crate) struct MigrationQueue {
     /// An operator has paused the migrations that are not urgent.
     pub(crate) is_paused: bool,
     pub(super) leave_order: LeaveOrder,
+    pub(super) first_replicas: FirstReplicas,
     pub(crate) remaining: RemainingWork,
     /// The limit on concurrent migrations, for each priority.
     pub(super) concurrent_slots_max: usize,
@@ -49,6 +51,7 @@ impl Default for MigrationQueue {
             waiting: Default::default(),
             is_paused: false,
             leave_order: LeaveOrder::default(),
+            first_replicas: FirstReplicas::default(),
             remaining: RemainingWork::default(),
             concurrent_slots_max: MigrationBudget::SLOTS_PER_SHARD as usize,
             step_throttle: Throttle::with_rate(MigrationBudget::STEPS_PER_SECOND),
@@ -94,8 +97,8 @@ impl MigrationQueue {
 
     /// Whether a queued slot may start as soon as the limits allow.
     pub(super) fn has_startable_migration(&self) -> bool {
-        let [balance, leave, repair] = &self.waiting;
-        (!repair.is_empty() || !leave.is_empty() || !balance.is_empty() && !self.is_paused)
+        let [balance, urgent @ ..] = &self.waiting;
+        (urgent.iter().any(|it| !it.is_empty()) || !balance.is_empty() && !self.is_paused)
             && !self.leave_order.is_waiting
     }
 
@@ -115,14 +118,16 @@ impl MigrationQueue {
         migrations: &mut Vec<Slot>,
     ) {
         for priority in Priority::ALL {
-            if self.is_paused && !priority.is_urgent() {
+            let awaits_first_replicas = priority < Priority::Repair
+                && !self.waiting[Priority::FirstReplica as usize].is_empty();
+            if awaits_first_replicas || self.is_paused && !priority.is_urgent() {
                 return;
             }
             for _ in in_progress[priority as usize]..self.concurrent_slots_max {
                 if !self.step_throttle.allows(now)
                     || priority.yields() && !self.pace_throttle.allows(now)
                 {
-                    return;
+                    break;
                 }
                 let Some(slot) = self.waiting[priority as usize].pop() else { break };
                 self.spend_steps(1, priority, now);
@@ -167,6 +172,7 @@ impl MigrationQueue {
     pub(crate) fn clear(&mut self) {
         self.slots_awaiting_unreachable_node.clear();
         self.remaining.clear();
+        self.first_replicas = FirstReplicas::default();
         self.waiting.iter_mut().for_each(SlotSet::clear);
     }
 }
@@ -185,7 +191,7 @@ mod tests {
         for millis in 0..100 {
             // Each migration finishes immediately.
             let now = Moment(0) + Duration::from_millis(millis);
-            queue.start_queued_migrations([0; 3], now, &mut began);
+            queue.start_queued_migrations([0; 4], now, &mut began);
             assert!(queue.next_start_at() > now);
         }
         let count = |at| began.iter().filter(|it| it.index() % priorities.len() == at).count();
@@ -195,11 +201,12 @@ mod tests {
     #[test]
     fn migrations_start_at_the_rate_and_by_priority() {
         assert_eq!(started(&[Priority::Balance, Priority::Leave], 0), [0, 437]);
-        assert_eq!(started(&Priority::ALL, 0), [437, 0, 0]);
+        assert_eq!(started(&Priority::ALL[1..], 0), [437, 0, 0]);
+        assert_eq!(started(&Priority::ALL, 0), [437, 0, 0, 0]);
     }
 
     #[test]
     fn only_repairs_ignore_the_pace() {
-        assert_eq!(Priority::ALL.map(|it| started(&[it], 500)[0]), [437, 55, 55]);
+        assert_eq!(Priority::ALL.map(|it| started(&[it], 500)[0]), [55, 437, 55, 55]);
     }
 }

@@ -1,0 +1,139 @@
+//! All nodes of a team stop or leave together. `sim autoscaler` mixes the same with faults.
+
+use piccolo_sim::capacity::FullCluster;
+use piccolo_sim::for_seeds;
+use piccolo_store::Policy;
+
+use super::*;
+
+const TEAM: [usize; 3] = [0, 1, 2];
+const OTHERS: [usize; 3] = [3, 4, 5];
+
+/// Two teams, of which the fuller one uses `percent` of its memory. Odd seeds have disks.
+fn two_teams(seed: u64, percent: usize) -> FullCluster {
+    let zones = if seed / 2 % 2 == 0 { [""; 6] } else { ["a", "b", "c", "a", "b", "c"] };
+    // The nodes of these seeds form teams.
+    let mut cluster = FullCluster::new(4 * seed + 2, &zones, 6, Policy::Refuse, seed % 2 == 1);
+    let teams = cluster.world.instance(0).node.target().placement.teams();
+    assert!(TEAM.iter().all(|host| teams[&format!("node-{host}")] == 1), "{teams:?}");
+    cluster.fill(percent);
+    cluster.world.checkers.allow_slow_replies = true;
+    cluster
+}
+
+/// The slots of the team, with few steps per second for their migration.
+fn slow_down(world: &mut World) -> Vec<Slot> {
+    world.set_migration_rate(u64::from(Slot::COUNT) / 8);
+    Slot::all().filter(|slot| world.instance(0).probe(*slot).is_some()).collect()
+}
+
+/// Runs until other nodes lead these slots. Until then, none may get a second new replica.
+fn await_first_replicas(world: &mut World, slots: &[Slot]) {
+    world.run_until("other nodes lead all slots", 30 * SECOND, |world| {
+        let has_moved = |slot: &Slot| world.server_of(*slot).is_some_and(|it| OTHERS.contains(&it));
+        let have_all_moved = slots.iter().all(has_moved);
+        for slot in slots.iter().filter(|_| !have_all_moved) {
+            let holders = OTHERS.iter().filter(|it| world.instance(**it).probe(*slot).is_some());
+            assert!(holders.count() <= 1, "slot {slot}:{}", world.describe_slot(*slot));
+        }
+        have_all_moved
+    });
+}
+
+fn assert_served_without_loss(world: &mut World) {
+    world.run(6 * SECOND);
+    world.audit();
+    assert_eq!(world.history.errors, []);
+    assert!(!OTHERS.iter().any(|it| world.has_logged(*it, "DATA LOST")), "{}", world.describe());
+}
+
+fn fullest_percent(cluster: &FullCluster) -> usize {
+    OTHERS.iter().map(|host| cluster.percent_used(*host)).max().unwrap()
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn only_the_first_new_replica_exceeds_the_memory_limit() {
+    for_seeds("only_the_first_new_replica_exceeds_the_memory_limit", 0..8, |seed| {
+        let (percent, percent_max) = if seed < 4 { (65, 99) } else { (80, 120) };
+        let mut cluster = two_teams(seed, percent);
+        TEAM.iter().for_each(|host| cluster.world.terminate(*host));
+        cluster.world.drain(&TEAM);
+        assert_served_without_loss(&mut cluster.world);
+        assert!(fullest_percent(&cluster) <= percent_max, "{} %", fullest_percent(&cluster));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn one_new_replica_serves_its_slot_when_the_stopping_team_is_killed() {
+    for_seeds("one_new_replica_serves_its_slot_when_the_stopping_team_is_killed", 0..4, |seed| {
+        let world = &mut two_teams(seed, 30).world;
+        let slots = slow_down(world);
+        TEAM.iter().for_each(|host| world.terminate(*host));
+        await_first_replicas(world, &slots);
+        TEAM.iter().for_each(|host| world.kill(*host));
+        assert_served_without_loss(world);
+        world.overwrite_all(OTHERS[0]);
+        assert_eq!(world.history.errors, []);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_leaving_team_gives_each_slot_one_replica_first_and_keeps_three_voters() {
+    let name = "a_leaving_team_gives_each_slot_one_replica_first_and_keeps_three_voters";
+    for_seeds(name, 0..4, |seed| {
+        let mut cluster = two_teams(seed, 30);
+        let slots = slow_down(&mut cluster.world);
+        TEAM.iter().for_each(|host| cluster.world.leave(*host));
+        await_first_replicas(&mut cluster.world, &slots);
+        assert_eq!(cluster.short_slots(), []);
+        cluster.world.run_until("the team has left", 60 * SECOND, |it| it.running() == OTHERS);
+        assert_served_without_loss(&mut cluster.world);
+        assert_eq!(cluster.short_slots(), []);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_leaving_team_waits_for_room_until_it_is_stopped() {
+    for_seeds("a_leaving_team_waits_for_room_until_it_is_stopped", 0..4, |seed| {
+        let mut cluster = two_teams(seed, 80);
+        TEAM.iter().for_each(|host| cluster.world.leave(*host));
+        cluster.world.run(15 * SECOND);
+        assert!(fullest_percent(&cluster) <= 90);
+        assert_eq!(cluster.short_slots(), []);
+        TEAM.iter().for_each(|host| cluster.world.terminate(*host));
+        cluster.world.drain(&TEAM);
+        assert_served_without_loss(&mut cluster.world);
+        assert!(fullest_percent(&cluster) <= 120, "{} %", fullest_percent(&cluster));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_node_without_a_disk_reports_the_slots_that_it_takes_with_it() {
+    for_seeds("a_node_without_a_disk_reports_the_slots_that_it_takes_with_it", SEEDS, |seed| {
+        let world = &mut two_teams(seed, 10).world;
+        slow_down(world);
+        TEAM.iter().for_each(|host| world.terminate(*host));
+        world.run(SECOND);
+        assert_eq!(TEAM.map(|host| world.expire_drain(host) > 0), [seed == 0; 3]);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn of_nodes_that_stop_without_a_drain_only_the_last_of_a_team_loses_slots() {
+    let world = &mut two_teams(0, 10).world;
+    let lost = [TEAM, OTHERS].concat().into_iter().map(|host| {
+        world.run(SECOND / 2);
+        world.terminate(host);
+        let lost = world.expire_drain(host);
+        world.kill(host);
+        lost > 0
+    });
+    // No member stays after the last one.
+    assert_eq!(lost.collect::<Vec<_>>(), [false, false, true, false, false, false]);
+}
