@@ -5,13 +5,17 @@
 //! |---|---|
 //! | `group` | runs the machines and their clients, and keeps faults in force |
 //! | `steps` | what the autoscaler and the cloud do, within what each kind of cluster survives |
+//! | `team_stop` | ends all machines of a team together |
+//! | `slot_keys` | a key in each slot, to fill the memory and to check that all slots are served |
 //! | `load` | the clients of keys |
 //! | `administrator` | changes users and a setting, and checks that no change is undone |
 
 mod administrator;
 mod group;
 mod load;
+mod slot_keys;
 mod steps;
+mod team_stop;
 
 use std::time::Duration;
 
@@ -52,6 +56,13 @@ pub const REQUIRED_EVENTS: &[&str] = &[
     "logins of deleted users",
     "changes of the setting",
     "stores with teams",
+    "seeds with users",
+    "seeds with zones",
+    "stores at 80 % of their memory",
+    "seeds with a node above its limit",
+    "ends of a team: Stop",
+    "ends of a team: ShortDrain",
+    "second crashes before a retirement",
     "changes tried at isolated nodes",
 ];
 
@@ -59,6 +70,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// What a seed chooses before its cluster starts.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent choices")]
 struct Setup {
     is_cache: bool,
     persistence: Persistence,
@@ -72,6 +84,12 @@ struct Setup {
     has_settings: bool,
     /// The step before which the store switches to teams, if any.
     first_team_step: Option<usize>,
+    /// The step in which a whole team ends, if any.
+    team_stop_step: Option<usize>,
+    /// The machines are spread over three zones.
+    has_zones: bool,
+    /// The keys take 80 % of the memory of `size` nodes.
+    is_nearly_full: bool,
     /// Most machines depart in this way.
     usual_departure: Departure,
     /// Machines return once this many are absent.
@@ -91,17 +109,30 @@ impl Setup {
             (false, Persistence::Nothing),
             (true, Persistence::Members),
         ][(seed % 7) as usize];
-        let size = pick(&[2, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 6]);
+        let has_teams = !is_cache && seed % 2 == 1;
+        let stops_team = !is_cache && pick(&[0, 1, has_teams.into(), has_teams.into()]) == 1;
+        let is_nearly_full = !is_cache && pick(&[0, 0, 1, stops_team.into()]) == 1;
+        // At these sizes, all nodes have equal shares, also with zones.
+        let size = match (is_nearly_full, stops_team) {
+            (true, true) => 6,
+            (true, false) => pick(&[3, 3, 6]),
+            (false, true) => pick(&[3, 3, 3, 4]),
+            (false, false) => pick(&[2, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 6]),
+        };
         Self {
             is_cache,
             persistence,
             sync: [SyncPolicy::Always, SyncPolicy::EverySecond][pick(&[0, 0, 1])],
             size,
             down_grace: SECOND * pick(&[1, 2, 2, 4]) as u32,
-            steps: pick(&[5, 6, 7]),
-            first_user_step: [None, Some(0), Some(3)][pick(&[0, 0, 1, 1, 1, 2])],
+            // Larger clusters cost more for each step.
+            steps: if size == 6 { 4 } else { pick(&[5, 6, 7]) },
+            first_user_step: (seed % 4 < 2).then_some(pick(&[0, 0, 0, 3])),
             has_settings: pick(&[0, 1, 1]) == 1,
-            first_team_step: (!is_cache && seed % 2 == 1).then_some(seed as usize / 2 % 3),
+            first_team_step: has_teams.then_some(seed as usize / 2 % 3),
+            team_stop_step: stops_team.then_some(pick(&[2, 3])),
+            has_zones: size >= 3 && pick(&[0, 0, 1]) == 1,
+            is_nearly_full,
             usual_departure: Departure::ALL[pick(&[0, 0, 1, 2, 4, 4])],
             absent_count_min: pick(&[1, 2, 3, 3, 4]),
         }

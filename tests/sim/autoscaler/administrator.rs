@@ -46,6 +46,8 @@ struct Request {
     sent: Moment,
     is_isolated: bool,
     may_lack_users: bool,
+    /// No fault excuses an error.
+    must_be_served: bool,
 }
 
 #[derive(Debug, Default)]
@@ -122,10 +124,11 @@ impl Administrator {
         self.send(world, host, operation, is_isolated);
     }
 
-    /// Sends a login of each user.
+    /// Sends a login of each user to a settled cluster.
     pub(super) fn log_in_all(&mut self, world: &mut World, host: usize) {
         for user in 0..self.users.len() {
             self.send(world, host, Operation::Login(user, self.users[user]), false);
+            self.requests.last_mut().expect("it was just sent").must_be_served = true;
         }
     }
 
@@ -151,6 +154,10 @@ impl Administrator {
             let replies = world.close_pipeline(request.client);
             self.idle_clients.push(request.client);
             if let Operation::Login(user, state) = request.operation {
+                if request.must_be_served && state == UserState::Created {
+                    let is_served = matches!(replies[..], [Value::Status(_), Value::Bulk(_)]);
+                    findings.require(is_served, || format!("user refused: {replies:?}, {context}"));
+                }
                 if state != UserState::Created || !request.may_lack_users {
                     self.check_login(user, state, &replies, &context, findings);
                 }
@@ -192,7 +199,14 @@ impl Administrator {
         // A node without a lease answers AUTH from the users that it knows, and holds the GET.
         let may_lack_users = users.confirmed_until() <= instance.clock(sent).moment
             || users.table_to_store().is_none() && self.unaware_hosts.contains(&host);
-        self.requests.push(Request { operation, client, sent, is_isolated, may_lack_users });
+        self.requests.push(Request {
+            operation,
+            client,
+            sent,
+            is_isolated,
+            may_lack_users,
+            must_be_served: false,
+        });
     }
 
     /// A starting node accepts the users that it knows, but it must not serve their keys.

@@ -16,6 +16,7 @@ use crate::messaging::Findings;
 use crate::world::World;
 
 const ADDRESSES: usize = 20;
+const ZONES: [&str; 3] = ["a", "b", "c"];
 const TICK_INTERVAL: Duration = Duration::from_millis(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RECOVERY_TIME_MAX: Duration = Duration::from_mins(1);
@@ -29,6 +30,7 @@ pub(super) struct Machine {
     pub(super) name: String,
     /// Its last address.
     pub(super) host: usize,
+    pub(super) zone: String,
     pub(super) drive: Option<Drive>,
 }
 
@@ -46,10 +48,12 @@ pub(super) struct Group {
     pub(super) stopped: Vec<Machine>,
     /// The names of the members at each time that the cluster has settled.
     pub(super) rosters: Vec<BTreeSet<String>>,
-    /// The member that has departed last, until it is retired.
-    pub(super) retiring: Option<String>,
+    /// The members that have departed last, until they are retired.
+    pub(super) retiring: Vec<String>,
     /// The retired members that have not returned.
     pub(super) retired: BTreeSet<String>,
+    /// The store has a key in each slot.
+    pub(super) has_slot_keys: bool,
     faults: Vec<Fault>,
     load: Load,
     launch_count: usize,
@@ -75,8 +79,9 @@ impl Group {
             isolated: Vec::new(),
             stopped: Vec::new(),
             rosters: Vec::new(),
-            retiring: None,
+            retiring: Vec::new(),
             retired: BTreeSet::new(),
+            has_slot_keys: false,
             faults: Vec::new(),
             load: Load::new(setup.is_cache),
             launch_count: 0,
@@ -86,12 +91,22 @@ impl Group {
         group
     }
 
-    /// Starts a machine with a new name. The first one creates the cluster.
+    /// Starts a machine with a new name in the emptiest zone. The first one creates the cluster.
     pub(super) fn launch(&mut self, preferred_host: Option<usize>) -> usize {
+        let emptiest = ZONES.into_iter().min_by_key(|zone| self.count_in_zone(zone));
+        let zone = emptiest.filter(|_| self.setup.has_zones).unwrap_or_default();
+        self.launch_in(zone.to_owned(), preferred_host)
+    }
+
+    pub(super) fn count_in_zone(&self, zone: &str) -> usize {
+        self.members.iter().filter(|it| self.world.hosts[**it].zone == zone).count()
+    }
+
+    pub(super) fn launch_in(&mut self, zone: String, preferred_host: Option<usize>) -> usize {
         // The order of names breaks ties, and an autoscaler's names are random.
         let name = format!("{}{}", self.world.pick(&["a", "m", "z"]), self.launch_count);
         self.launch_count += 1;
-        let host = self.install(name, preferred_host, None);
+        let host = self.install((name, zone), preferred_host, None);
         if self.world.hosts[host].instance_count > 0 {
             self.findings.count("launches at a reused address", 1);
         }
@@ -104,7 +119,7 @@ impl Group {
     /// `drive`, its directory is empty.
     pub(super) fn install(
         &mut self,
-        name: String,
+        (name, zone): (String, String),
         preferred_host: Option<usize>,
         drive: Option<Drive>,
     ) -> usize {
@@ -116,6 +131,7 @@ impl Group {
         let world = &mut self.world;
         world.hosts[host].shards = world.pick(&[1, 1, 1, 1, 1, 2]);
         (world.hosts[host].name, world.hosts[host].drive) = (name, drive);
+        world.hosts[host].zone = zone;
         if world.hosts[host].drive.is_none() && self.setup.has_directories() {
             world.give_drive(host, self.setup.persistence, self.setup.sync);
         }
@@ -230,7 +246,7 @@ impl Group {
     }
 
     /// Runs until the members have been ready for `stable_span`, with the slots where the ring
-    /// assigns them, and have retired the member that has departed.
+    /// assigns them, and have retired the members that have departed.
     pub(super) fn settle(&mut self, stable_span: Duration) -> Progress {
         self.wait_for("not settled", stable_span, |it| {
             let outdated = |host: &usize| it.administrator.outdated_setting(&it.world, *host);
@@ -242,7 +258,7 @@ impl Group {
         for host in &self.members {
             self.retired.remove(&self.world.hosts[*host].name);
         }
-        if let Some(name) = self.retiring.take() {
+        for name in std::mem::take(&mut self.retiring) {
             self.retired.insert(name);
             self.findings.count("retirements", 1);
         }
@@ -282,6 +298,12 @@ impl Group {
         load.finish(&world, &mut findings);
         let kind = if setup.is_cache { "caches" } else { "stores" };
         findings.count(&format!("{kind} that persist {:?}", setup.persistence), 1);
+        for (name, has) in [("users", setup.first_user_step.is_some()), ("zones", setup.has_zones)]
+        {
+            if has {
+                findings.count(&format!("seeds with {name}"), 1);
+            }
+        }
         findings.count("simulated seconds", world.time.now.0 / 1_000_000);
         if !findings.violations.is_empty() {
             findings.log = world.log_lines.iter().map(|(_, line)| line.clone()).collect();
@@ -306,12 +328,15 @@ impl Group {
         self.timed_lines += 1;
     }
 
-    fn unretired_reason(&self) -> Option<String> {
-        let name = self.retiring.as_ref()?;
+    pub(super) fn unretired_reason(&self) -> Option<String> {
+        self.retiring.iter().find_map(|name| self.unretired_reason_of(name))
+    }
+
+    fn unretired_reason_of(&self, name: &str) -> Option<String> {
         let instances = self.members.iter().flat_map(|it| &self.world.hosts[*it].instance);
         // A node that has joined later may never learn of a member that has stopped without data.
         let counts = |node: &&Node| {
-            node.members().any(|it| it.name == *name && node.retirement_of(it).is_none())
+            node.members().any(|it| it.name == name && node.retirement_of(it).is_none())
         };
         let node = instances.map(|it| &it.node).find(counts)?;
         Some(format!("{name} is not retired at {}", node.name()))
@@ -320,6 +345,7 @@ impl Group {
     fn advance(&mut self, span: Duration) {
         self.world.run(span);
         self.add_time_to_log();
+        self.check_memory();
         self.administrator.poll(&mut self.world, &self.isolated, &mut self.findings);
         for (host, reason) in std::mem::take(&mut self.world.stops) {
             self.findings

@@ -1,5 +1,5 @@
-//! What the autoscaler and the cloud do. The cluster settles between two steps, so at most one
-//! machine's data is lost at a time.
+//! What the autoscaler and the cloud do. The slots regain their replicas between two crashes, so at
+//! most one machine's data is lost at a time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -60,8 +60,13 @@ impl Group {
             if self.setup.first_team_step == Some(step) {
                 self.switch_to_teams()?;
             }
+            self.store_slot_keys()?;
             self.run_up_to(2 * SECOND);
-            self.run_step()?;
+            if self.setup.team_stop_step == Some(step) {
+                self.stop_team()?;
+            } else {
+                self.run_step()?;
+            }
             self.settle(SECOND)?;
             let staying = self.rosters[0].intersection(&self.rosters[self.rosters.len() - 1]);
             if 2 * staying.count() < self.setup.size {
@@ -136,8 +141,8 @@ impl Group {
             return Ok(());
         }
         // A store that has lost its third member still needs two replicas for each write.
-        let may_shrink =
-            count > 3 || count == 3 && (self.setup.is_cache || self.retired.is_empty());
+        let may_shrink = (count > size || !self.setup.is_nearly_full)
+            && (count > 3 || count == 3 && (self.setup.is_cache || self.retired.is_empty()));
         match self.world.time.random_below(12) {
             0..6 if count > size && may_shrink => self.replace(false)?,
             0 if has_room => _ = self.launch(None),
@@ -153,19 +158,41 @@ impl Group {
                 self.settle(SECOND)?;
                 self.replace(false)?;
             }
+            4 if !self.setup.is_cache => self.replace_two_crashed()?,
             _ => self.replace(true)?,
         }
         Ok(())
     }
 
+    /// A second machine crashes as soon as the slots can survive that, and need not wait until the
+    /// first is retired. Both are replaced at once.
+    fn replace_two_crashed(&mut self) -> Progress {
+        self.depart(self.members[0], Departure::Crash)?;
+        self.launch(None);
+        self.wait_for("not repaired", Duration::ZERO, |it| {
+            it.world.unsettled_reason_among(&it.members)
+        })?;
+        if self.unretired_reason().is_some() {
+            self.findings.count("second crashes before a retirement", 1);
+        }
+        self.depart(self.members[0], Departure::Crash)?;
+        self.launch(None);
+        Ok(())
+    }
+
     /// Takes a machine out of the group, and launches another if `has_successor`.
     fn replace(&mut self, has_successor: bool) -> Progress {
-        let any = self.world.pick(&self.members);
-        let host = self.world.pick(&[self.members[0], self.members[0], self.members[0], any]);
+        let zone_size = |host: &usize| self.count_in_zone(&self.world.hosts[*host].zone);
+        let (mut hosts, largest) = (self.members.clone(), self.members.iter().map(zone_size).max());
+        // An autoscaler keeps its zones balanced.
+        hosts.retain(|host| has_successor || Some(zone_size(host)) == largest);
+        let any = self.world.pick(&hosts);
+        let host = self.world.pick(&[hosts[0], hosts[0], hosts[0], any]);
         let departure = self.pick_departure(self.members.len() - usize::from(!has_successor));
-        let launches_first = has_successor && self.world.time.chance(0.15);
+        let needs_room = self.setup.is_nearly_full && departure == Departure::Leave;
+        let launches_first = has_successor && (needs_room || self.world.time.chance(0.15));
         if launches_first {
-            self.launch(None);
+            self.launch_in(self.world.hosts[host].zone.clone(), None);
             self.run_up_to(3 * SECOND);
         }
         self.depart(host, departure)?;
@@ -180,7 +207,7 @@ impl Group {
             self.launch(address);
         }
         let elapsed = self.world.time.now.since(departed_at);
-        if self.retiring.is_some() && self.world.time.chance(0.45) {
+        if !self.retiring.is_empty() && self.world.time.chance(0.45) {
             let fault = self.pick_fault(self.members.len());
             // Most faults begin near the end of the grace period.
             let earliest = span.saturating_sub(elapsed + SECOND);
@@ -224,17 +251,23 @@ impl Group {
                 self.count_isolated_majority();
             }
         }
+        self.take_out(host, departure);
+        Ok(())
+    }
+
+    /// Records that a machine has departed.
+    pub(super) fn take_out(&mut self, host: usize, departure: Departure) {
+        let (name, zone) = (self.name(host).to_owned(), self.world.hosts[host].zone.clone());
         self.members.retain(|it| *it != host);
         if departure != Departure::Leave {
-            self.retiring = Some(name.clone());
+            self.retiring.push(name.clone());
         }
         if departure != Departure::Isolation {
             // A node that has left is no member, and later members refuse its directory.
             let drive =
                 self.world.hosts[host].drive.take().filter(|_| departure != Departure::Leave);
-            self.stopped.push(Machine { name, host, drive });
+            self.stopped.push(Machine { name, host, zone, drive });
         }
-        Ok(())
     }
 
     /// Starts some of the stopped machines, often behind a partition at first. Then all isolated
@@ -276,12 +309,12 @@ impl Group {
         }
     }
 
-    fn start_again(&mut self, Machine { name, host, drive }: Machine, is_cut_off: bool) {
+    fn start_again(&mut self, Machine { name, host, zone, drive }: Machine, is_cut_off: bool) {
         let with = if drive.is_some() { "with" } else { "without" };
         self.note(&format!("RETURN of {name} {with} its directory, cut off: {is_cut_off}"));
         self.findings.count(&format!("returns {with} the directory"), 1);
         let preferred_host = self.world.time.chance(0.7).then_some(host);
-        let host = self.install(name, preferred_host, drive);
+        let host = self.install((name, zone), preferred_host, drive);
         if is_cut_off {
             self.findings.count("returns behind a partition", 1);
             self.administrator.spares_isolated_settings |=
@@ -324,7 +357,7 @@ impl Group {
 
     /// Without disks, a second loss of memory could cost a slot or a cache its majority.
     fn pick_fault(&mut self, settled_count: usize) -> Fault {
-        let may_lose_memory = self.retiring.is_none() && settled_count >= 3;
+        let may_lose_memory = self.retiring.is_empty() && settled_count >= 3;
         let fault = self.world.pick(&[Fault::Partition, Fault::PowerCut, Fault::PowerCut]);
         match fault {
             _ if self.world.time.chance(0.2) => Fault::Pause,
@@ -390,6 +423,7 @@ impl Group {
             self.findings.count("power cuts of all nodes", 1);
         }
         if is_outage && !self.setup.has_disks() {
+            self.has_slot_keys = false;
             self.world.shared_keys.retire();
             self.world.checkers.forget_leaders();
         }
@@ -429,6 +463,7 @@ impl Group {
                 return Err(format!("no slots: host {host}"));
             }
         }
+        self.read_slot_keys()?;
         self.world.drain_clients();
         self.world.read_shared_keys();
         Ok(())
