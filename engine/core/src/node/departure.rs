@@ -87,9 +87,7 @@ impl Node {
     /// hold all its slots, however long that takes.
     pub fn leave(&mut self, now: Moment, returns: bool) {
         // A leave may be waiting for room, and needs the whole drain to save its last replicas.
-        let stops_during_leave = returns && self.state.is_leaving && !self.leave.must_exit;
-        self.leave.is_drain_slow |=
-            stops_during_leave && self.state.config.keeps != Persistence::Keys;
+        self.leave.is_drain_slow |= returns && self.state.is_leaving && !self.leave.must_exit;
         self.leave.must_exit |= returns;
         self.leave.was_joining |= self.state.gossip.me().said == State::Joining;
         self.state.gossip.leave(now, returns);
