@@ -11,7 +11,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use crate::harness::process::{folder, piccolo, run_ok, show};
-use crate::harness::{Cluster, Node, cpu, ports};
+use crate::harness::{Cluster, HANG_TIMEOUT, Node, cpu, ports};
 use crate::leave_by_name::{assert_leave, forget_left};
 use crate::loadgen::{finish_without_loss, verify, wait_for_writes};
 
@@ -72,6 +72,19 @@ fn a_store_without_disks_loses_no_write() {
 #[ignore = "needs an optimized build, and minutes"]
 fn a_cache_has_no_stale_read() {
     run(Kind::Cache, "a_cache");
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn a_node_that_takes_last_replicas_with_it_exits_with_1_unless_no_member_stays() {
+    let mut cluster = Cluster::start("last-replicas", 2, &["--replicas", "1", "--drain", "0"]);
+    let mut stop = |index: usize| {
+        let mut process = cluster.nodes[index].process.take().unwrap();
+        process.signal("TERM");
+        let code = process.wait(HANG_TIMEOUT).code();
+        (code, process.printed().contains("stopped with the last replica"))
+    };
+    assert_eq!([stop(0), stop(1)], [(Some(1), true), (Some(0), false)]);
 }
 
 fn run(kind: Kind, test: &str) {
