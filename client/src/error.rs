@@ -74,7 +74,7 @@ impl Error {
     /// condition on the key's version, or with a request id.
     ///
     /// It is false if a node has answered `UNKNOWN`. A read of the key then shows the write, or the
-    /// write never happens. No node may run, or stay compatible with, a release before 0.6.0.
+    /// write never happens.
     ///
     /// A read is not enough if the value does not identify the write, a failure loses writes, or a
     /// virtual machine is paused. Nor is it enough after a blocking pop, or a change of users,

@@ -32,6 +32,17 @@ fn printed_config(arguments: &str, environment: &[(&str, &str)]) -> String {
 }
 
 #[test]
+fn compatibility_with_a_release_before_0_7_is_refused_with_the_upgrade_step() {
+    for release in ["0.4.0", "0.5.0", "0.6.0"] {
+        let flag = usage_error(&format!("serve --create --compatible-with {release}"), &[]);
+        let variable = usage_error("serve --create", &[("PICCOLO_COMPATIBLE_WITH", release)]);
+        for message in [flag, variable] {
+            assert!(message.contains("finish the upgrade to 0.7.0"), "{message}");
+        }
+    }
+}
+
+#[test]
 fn a_usage_error_exits_with_one_line_and_code_2() {
     assert!(usage_error("serve", &[]).starts_with("use --create"));
     assert!(

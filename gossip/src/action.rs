@@ -132,6 +132,25 @@ pub enum Fatal {
         /// Oldest and newest version that this node supports.
         ours: (u16, u16),
     },
+    /// A live member runs, or stays compatible with, a release before 0.7.0.
+    #[error(
+        "the member {name} runs a release before 0.7.0, or has a --compatible-with before 0.7.0: \
+         first restart every node with 0.7.0 and without that flag, or stop all nodes before you \
+         upgrade any"
+    )]
+    OldMember {
+        /// Its name.
+        name: String,
+    },
+    /// The members that run 0.7.0 still do without what an absent member's release lacks.
+    #[error(
+        "the absent member {name} last ran a release before 0.7.0, or had a --compatible-with \
+         before 0.7.0: start it with 0.7.0 and without that flag, or run `piccolo remove {name}`"
+    )]
+    AbsentOldMember {
+        /// Its name.
+        name: String,
+    },
     /// Another cluster, which has a quorum, lists this node as its member.
     #[error(
         "{cluster:?} (at {by}) lists this node as its member, but this node was started in another \

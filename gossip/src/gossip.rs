@@ -19,6 +19,7 @@ mod leave_relay;
 mod locator;
 mod merge;
 mod mismatch;
+mod old_members;
 mod passwords;
 mod rejoin;
 mod report_relay;
@@ -151,6 +152,7 @@ pub struct Gossip {
     locator_conflict: Option<LocatorConflict>,
     /// A member before 0.7.0 would make the cluster give up its teams, and copy most of its data.
     requires_teams: bool,
+    refuses_old_members: bool,
     /// The cluster has retired this node, and has not stored its return.
     is_retired: bool,
     cluster_names: ClusterNames,
@@ -255,6 +257,7 @@ impl Gossip {
             locator_request: LocatorRequest::exactly(Locator::plain()),
             locator_conflict: None,
             requires_teams: false,
+            refuses_old_members: false,
             is_retired: false,
             cluster_names: ClusterNames::default(),
             passwords: None,
@@ -474,9 +477,8 @@ impl Gossip {
     pub fn features(&self) -> u64 {
         let live = self.table.iter().filter(|member| member.state.is_live());
         // A node that hides later features must not use them after it has left either.
-        live.fold(self.me().features | Release::OLDEST.features, |all, member| {
-            all & member.features
-        })
+        let own = self.me().features | Release::supported_features(Some(Release::OLDEST));
+        live.fold(own, |all, member| all & member.features)
     }
 
     /// Announces that this node serves: changes its state from joining to alive. Does nothing in

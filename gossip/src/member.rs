@@ -241,7 +241,7 @@ pub(crate) mod tests {
             copies: 1,
             returns: false,
             protocol: piccolo_schema::limits::PROTOCOL,
-            features: 0,
+            features: features::SUPPORTED,
             accusers: Vec::new(),
             since: Moment(0),
         }

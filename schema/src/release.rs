@@ -8,6 +8,9 @@ use std::str::FromStr;
 
 use crate::features::{CACHE, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, SUPPORTED};
 
+/// The bits of the releases up to 0.4.0, which spent one for each capability.
+pub const BITS_OF_0_4: u64 = 0x009d_7f37_efff_ffff;
+
 /// What an earlier release can read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -21,29 +24,21 @@ pub struct Release {
 }
 
 impl Release {
-    /// Release 0.4.0.
-    pub const OLDEST: Self =
-        Self { version: (0, 4), features: 0x009d_7f37_efff_ffff, directory_format: 8 };
+    /// Release 0.7.0, the oldest that may be a member beside this one.
+    pub const OLDEST: Self = Self {
+        version: (0, 7),
+        features: BITS_OF_0_4 | RELEASE_0_5 | RELEASE_0_6 | RELEASE_0_7 | CACHE,
+        directory_format: 10,
+    };
 
     /// Oldest first.
-    pub const ALL: &[Self] = &[
-        Self::OLDEST,
-        Self {
-            version: (0, 5),
-            features: Self::OLDEST.features | RELEASE_0_5,
-            directory_format: 9,
-        },
-        Self {
-            version: (0, 6),
-            features: Self::OLDEST.features | RELEASE_0_5 | RELEASE_0_6 | CACHE,
-            directory_format: 10,
-        },
-        Self {
-            version: (0, 7),
-            features: Self::OLDEST.features | RELEASE_0_5 | RELEASE_0_6 | RELEASE_0_7 | CACHE,
-            directory_format: 10,
-        },
-    ];
+    pub const ALL: &[Self] = &[Self::OLDEST];
+
+    /// Whether a node with these feature bits runs, or stays compatible with, a release before
+    /// [`Self::OLDEST`].
+    pub const fn is_too_old(features: u64) -> bool {
+        features & RELEASE_0_7 == 0
+    }
 
     /// The capabilities that a node advertises if it stays compatible with `release`.
     pub fn supported_features(release: Option<Self>) -> u64 {
@@ -66,14 +61,27 @@ impl fmt::Display for Release {
 impl FromStr for Release {
     type Err = String;
 
-    /// Also accepts `0.4`, and `0.4.0-dev` as `--version` prints it.
+    /// Also accepts `0.7`, and `0.7.0-dev` as `--version` prints it.
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim().trim_end_matches("-dev");
         let names = [text.to_owned(), format!("{text}.0")];
+        let oldest = Self::OLDEST;
         Self::ALL.iter().copied().find(|it| names.contains(&it.to_string())).ok_or_else(|| {
-            format!("write an earlier release, but none before {0}, such as {0}", Self::OLDEST)
+            if major_and_minor(text).is_some_and(|version| version < oldest.version) {
+                format!(
+                    "first finish the upgrade to {oldest} by restarting each node with {oldest} \
+                     and without --compatible-with"
+                )
+            } else {
+                format!("write {oldest}, the only earlier release to which a node can return")
+            }
         })
     }
+}
+
+fn major_and_minor(text: &str) -> Option<(u16, u16)> {
+    let mut numbers = text.split('.').map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
 #[cfg(test)]
@@ -82,23 +90,25 @@ mod tests {
 
     #[test]
     fn only_a_known_release_is_accepted() {
-        assert!(["0.4", "0.4.0 ", "0.4.0-dev"].iter().all(|it| it.parse() == Ok(Release::OLDEST)));
-        assert!(["", "0", "0.3.0", "0.40", "9.9"].iter().all(|it| it.parse::<Release>().is_err()));
+        assert!(["0.7", "0.7.0 ", "0.7.0-dev"].iter().all(|it| it.parse() == Ok(Release::OLDEST)));
+        for text in ["", "0", "0.70", "0.7.1", "9.9"] {
+            assert!(text.parse::<Release>().unwrap_err().starts_with("write 0.7.0"), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_refusal_of_an_older_release_names_the_upgrade_step() {
+        for text in ["0.3.0", "0.4", "0.5.0-dev", "0.6.0"] {
+            let error = text.parse::<Release>().unwrap_err();
+            assert!(error.contains("finish the upgrade to 0.7.0"), "{error}");
+        }
     }
 
     #[test]
     fn only_a_later_version_without_its_features_keeps_a_release() {
         let limited = Release::supported_features(Some(Release::OLDEST));
-        assert_eq!(Release::kept_by((0, 5), limited), Some(Release::OLDEST));
-        assert_eq!(Release::kept_by((0, 5), SUPPORTED), None);
-        assert_eq!(Release::kept_by((0, 4), limited), None);
-    }
-
-    #[test]
-    fn each_release_is_recognized_by_its_features() {
-        for name in ["0.4.0", "0.5.0", "0.5.0-dev", "0.6.0"] {
-            let release = Some(name.parse().unwrap());
-            assert_eq!(Release::kept_by((0, 7), Release::supported_features(release)), release);
-        }
+        assert_eq!(Release::kept_by((0, 8), limited), Some(Release::OLDEST));
+        assert_eq!(Release::kept_by((0, 8), SUPPORTED), None);
+        assert_eq!(Release::kept_by((0, 7), limited), None);
     }
 }

@@ -15,6 +15,7 @@ use piccolo_core::shard::{
     Acks, Atomicity, ConnectionId, LeaderPlacement, MeshBatch, PipelineOrder, Shard, ShardBuilder,
     ShardConfig, SharedCounters, StartupSettings,
 };
+use piccolo_core::simulation::Switches;
 use piccolo_gossip::{Config, Gossip, Keys, Me, Start, WorkerName};
 use piccolo_schema::features;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
@@ -34,6 +35,9 @@ const WALL_START_MILLIS: u64 = 1_700_000_000_000;
 
 /// The memory of a simulated container: enough that its limits on buffers refuse no client.
 const CONTAINER_BYTES: usize = 1 << 30;
+
+/// The [`Host::unknown_features`] of release 0.7.0.
+pub const AS_0_7: u64 = features::SUPPORTED & !Release::OLDEST.features;
 
 /// A machine that may run a node.
 #[derive(Debug)]
@@ -60,7 +64,7 @@ pub struct Host {
     pub zone: String,
     /// The worker of its next process.
     pub worker: Option<&'static str>,
-    /// The feature bits that its next process lacks, as an older release would.
+    /// The feature bits that its next process lacks, as an earlier release would. See [`AS_0_7`].
     pub unknown_features: u64,
     /// Whether its next process sends a request that an older node cannot read, and so fails the
     /// run. Otherwise it refuses the request, as a real node does.
@@ -85,12 +89,8 @@ pub struct Host {
     pub replay_duration: Duration,
     /// How far its system clock is ahead of the true time.
     pub(crate) clock_ahead_millis: i64,
-    /// Whether its next process has cluster time. If not, it acts as release 0.3.0 does.
-    pub has_cluster_time: bool,
-    /// Whether its next process lets the members become durable voters, which 0.3.0 does not.
-    pub knows_durable_voters: bool,
-    /// Whether its release knows the long leases of large clusters.
-    pub knows_long_leases: bool,
+    /// What the shards of its next process do without.
+    pub switches: Switches,
     /// The locator that its next process asks for. Without a request, it has the plain one.
     pub locator_request: Option<LocatorRequest>,
     /// The setting of its next process. It is `Spread` at first, so that a test knows who leads.
@@ -134,9 +134,7 @@ impl Host {
             stalled_shard: None,
             replay_duration: Duration::ZERO,
             clock_ahead_millis: 0,
-            has_cluster_time: true,
-            knows_durable_voters: true,
-            knows_long_leases: true,
+            switches: Switches::NONE,
             locator_request: None,
             leader_placement: LeaderPlacement::Spread,
             has_local_reads: false,
@@ -154,6 +152,7 @@ impl Host {
         let mut builder = ShardBuilder::new(config);
         builder.keys.clone_from(&self.keys);
         builder.compatible_with = self.compatible_with;
+        builder.switches = self.switches;
         builder.hidden_features =
             Some(self.unknown_features).filter(|it| *it != 0 || self.sends_unreadable_requests);
         if self.is_in_container {
@@ -190,16 +189,9 @@ impl Host {
     }
 
     fn missing_features(&self) -> u64 {
-        // One node acts as an older version, without short heartbeats.
+        // A real node sends long heartbeats only now and then. One node always gets them.
         let heartbeats = if self.index == 1 { features::SHORT_HEARTBEATS } else { 0 };
-        let newer = features::DURABLE_VOTERS | features::HOT_SLOT_CLAIMS;
-        let voters = if self.knows_durable_voters { 0 } else { newer };
-        let leases = if self.knows_long_leases { 0 } else { features::LONG_LEASES };
-        heartbeats
-            | voters
-            | leases
-            | self.unknown_features
-            | if self.has_cluster_time { 0 } else { features::CLUSTER_TIME }
+        heartbeats | self.unknown_features
     }
 
     /// The address at which other nodes reach this host.
@@ -353,6 +345,9 @@ impl Instance {
         gossip.set_keys(host.keys.clone());
         let config = NodeConfig { keeps: persistence, down_grace: host.down_grace };
         let mut node = Node::new(config, gossip, moment);
+        if host.unknown_features != 0 {
+            node.accept_old_members();
+        }
         if let Some(worker) = host.worker {
             node.set_worker(WorkerName::new(worker).expect("a valid name"));
         }

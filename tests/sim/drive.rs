@@ -66,6 +66,11 @@ impl Drive {
         self.disk.set_failing(is_failing);
     }
 
+    /// Puts a `users` file there for the next process.
+    pub fn put_users_file(&mut self, bytes: &[u8]) {
+        self.user_files.table = Some(bytes.to_vec());
+    }
+
     fn is_writable(&self) -> bool {
         let has_space = self.disk.clone().free_bytes().is_ok_and(|bytes| bytes > 0);
         self.fsync_time < HANGING && !self.is_failing && has_space

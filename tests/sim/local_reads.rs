@@ -163,9 +163,7 @@ impl World {
     /// Records the reply to an [`Expected::Calls`]. Returns a message if it is invalid.
     pub(crate) fn on_calls_answered(&mut self, calls: &[CallId], reply: &Value) -> Option<String> {
         let (registers, now) = (&mut self.local_reads.registers, self.time.now);
-        let Some(changed) =
-            registers.record_reply(calls, reply, now, self.shared_keys.allows_late_writes)
-        else {
+        let Some(changed) = registers.record_reply(calls, reply, now) else {
             return Some(format!("{reply:?} in reply to {:?}", Expected::Calls(calls.to_vec())));
         };
         for register in changed {

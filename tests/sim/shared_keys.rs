@@ -85,8 +85,6 @@ impl KeyHistory {
 pub struct SharedKeys {
     /// The [`Call::clock_error_millis`] of new calls.
     pub(crate) clock_error_millis: u64,
-    /// A member has acted as a release before 0.6.0, so a write may take effect after `UNKNOWN`.
-    pub(crate) allows_late_writes: bool,
     /// Indexed by key number. The newest ones are in use.
     keys: Vec<KeyHistory>,
     /// The numbers of the keys in use.
@@ -203,7 +201,7 @@ impl SharedKeys {
         let recorded = match value {
             Value::Error(text) if text.starts_with("UNKNOWN ") => {
                 self.record_unknown(key, call);
-                if !self.allows_late_writes && key >= self.retired {
+                if key >= self.retired {
                     self.keys[key].calls[call].as_mut()?.unknown_at = Some(now);
                 }
                 return None;
@@ -361,21 +359,19 @@ mod tests {
     }
 
     #[test]
-    fn a_write_may_follow_its_unknown_only_with_an_older_member() {
-        for allows_late_writes in [false, true] {
-            let mut shared_keys = SharedKeys { allows_late_writes, ..SharedKeys::default() };
-            let key = shared_keys.active_key(0);
-            let calls = [
-                (Action::Increment, error("UNKNOWN this write")),
-                (Action::Get, Value::Bulk(None)),
-                (Action::Increment, Value::Integer(2)),
-            ];
-            for (call, (action, reply)) in calls.iter().enumerate() {
-                shared_keys.record_call(key, call, *action, call as u64);
-                assert_eq!(shared_keys.record_reply(key, call, reply, call as u64), None);
-            }
-            assert_eq!(shared_keys.check().is_ok(), allows_late_writes);
+    fn a_write_may_not_follow_its_unknown() {
+        let mut shared_keys = SharedKeys::default();
+        let key = shared_keys.active_key(0);
+        let calls = [
+            (Action::Increment, error("UNKNOWN this write")),
+            (Action::Get, Value::Bulk(None)),
+            (Action::Increment, Value::Integer(2)),
+        ];
+        for (call, (action, reply)) in calls.iter().enumerate() {
+            shared_keys.record_call(key, call, *action, call as u64);
+            assert_eq!(shared_keys.record_reply(key, call, reply, call as u64), None);
         }
+        assert!(shared_keys.check().is_err());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use piccolo_core::users::{SharedUsers, UserTable, Vote};
 /// Their contents, which a real node replaces atomically.
 #[derive(Debug, Default)]
 pub(crate) struct UserFiles {
-    table: Option<Vec<u8>>,
+    pub(crate) table: Option<Vec<u8>>,
     vote: Option<Vote>,
     settings: Option<Vec<u8>>,
 }

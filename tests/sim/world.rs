@@ -6,8 +6,6 @@ use std::time::Duration;
 use piccolo_core::node::{NodeAction, NodeOutput, Persistence, Stop};
 use piccolo_core::shard::{Control, ListenerKind};
 use piccolo_gossip::Keys;
-use piccolo_schema::features::RELEASE_0_6;
-use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
 use piccolo_wal::SyncPolicy;
 
@@ -144,9 +142,6 @@ impl World {
     pub fn start(&mut self, host: usize, start_mode: &StartMode) {
         assert!(self.hosts[host].instance.is_none(), "host {host} runs already");
         self.hosts[host].instance_count += 1;
-        let Host { compatible_with, unknown_features, .. } = self.hosts[host];
-        let features = Release::supported_features(compatible_with) & !unknown_features;
-        self.shared_keys.allows_late_writes |= features & RELEASE_0_6 == 0;
         let mut instance = Instance::new(&mut self.time, &self.hosts[host], start_mode);
         if let Some(drive) = &self.hosts[host].drive {
             drive.disk.kill();

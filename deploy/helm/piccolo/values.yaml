@@ -16,7 +16,7 @@ cache: false
 # name: docs/operations/separating-clusters.md.
 clusterName: ""
 
-# An earlier release, such as 0.6.0, to which the nodes can return: docs/operations/upgrading.md.
+# The earlier release, 0.7.0, to which the nodes can return: docs/operations/upgrading.md.
 compatibleWith: ""
 
 # Flags of `piccolo serve`, without the dashes: docs/reference/configuration.md.

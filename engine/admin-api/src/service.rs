@@ -82,7 +82,7 @@ pub struct ServiceStatus {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignoring_read_only: Vec<String>,
-    /// The members that are too old for the teams by which the others place replicas.
+    /// The live members of releases before 0.7.0, whose links the node refuses.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignoring_teams: Vec<String>,
@@ -136,8 +136,8 @@ impl Verdict {
         });
         let ignored_teams = (!service.ignoring_teams.is_empty()).then(|| {
             format!(
-                "slots cannot migrate to or from {}, since releases before 0.7.0 know no teams: \
-                 upgrade each such node, or run `piccolo config set placement ring`",
+                "slots cannot migrate to or from {}, since releases before 0.7.0 are refused: stop \
+                 each such node, or restart it with 0.7.0 or later and without --compatible-with",
                 join_names(&abridged(&service.ignoring_teams))
             )
         });

@@ -16,6 +16,7 @@ mod lease_peers;
 mod links;
 mod local_reads;
 mod member_disks;
+mod old_members;
 mod operator_log;
 mod outputs;
 mod pacing;
@@ -52,6 +53,7 @@ use piccolo_gossip::{
 use piccolo_schema::features::{RELEASE_0_7, STORES_VOTES};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::locator::{Locator, LocatorConflict, LocatorRequest};
+use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
 
 use crate::lease_grants::{Heartbeats, PeerLeases, Timing, is_large_cluster};
@@ -160,6 +162,8 @@ pub struct Node {
     /// The value of `--expect`, which gossip forgets when it resumes a roster.
     expected_nodes: u16,
     service: service::Service,
+    /// When this joining node gives up, because an old member is absent.
+    old_member_refusal_at: Option<Moment>,
     /// Since when no member has been serving, though this node is in a cluster.
     no_serving_member_since: Option<Moment>,
     /// The members on the hash ring, and how long they have been changing.
@@ -199,7 +203,9 @@ pub struct Node {
 
 impl Node {
     /// Creates a node that starts looking for its cluster.
-    pub fn new(config: NodeConfig, gossip: Gossip, now: Moment) -> Self {
+    pub fn new(config: NodeConfig, mut gossip: Gossip, now: Moment) -> Self {
+        // Only a simulated node can be old itself.
+        gossip.refuse_old_members(!Release::is_too_old(gossip.me().features));
         let outputs = Outputs::default();
         Self {
             expected_nodes: gossip.expect(),
@@ -234,6 +240,7 @@ impl Node {
             pace_meter: rebalancing_pace::PaceMeter::default(),
             warning_state: Warnings::new(now),
             awaits_bootstrap_nodes: false,
+            old_member_refusal_at: None,
             no_serving_member_since: None,
             ring: RingTracker::new(now),
             needs_view_refresh: true,
@@ -577,6 +584,7 @@ impl Node {
             let level = if has_died { NodeAction::Warn } else { NodeAction::Say };
             self.outputs.push(level(text));
         }
+        self.warn_if_old(member, was);
         self.pacing.is_view_stale = true;
         self.needs_view_refresh |= !self.state.is_in_large_cluster() || member.id == self.me();
     }

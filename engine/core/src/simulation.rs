@@ -69,7 +69,7 @@ paths! {
         GatheredSources, ProbedSources, GatheringNeedsCoordinator,
         SetOperation, SetEditedInPlace, Sort, SortInSourceSlot, Bitop, BitopInPlace,
         ReadInPages, CopyInPages, StoreInPages, StoreOfDifference, LargeSelection,
-        WholeValuesForOlderMember, PatchedElement, RemovedMemberRange,
+        PatchedElement, RemovedMemberRange,
         HiddenKey, UnusedHiddenKey;
 }
 
@@ -90,6 +90,39 @@ impl Path {
     pub fn take_counts() -> BTreeMap<Self, u64> {
         COUNTS.take()
     }
+}
+
+/// The mechanisms that a test has turned off in a shard. A path then runs every time that a real
+/// node takes only sometimes, such as in a cache, after a refusal, or for large commands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Switches {
+    /// Every transaction runs alone, at the node of its client.
+    pub no_batches: bool,
+    /// Scripts across slots run call by call.
+    pub no_guesses: bool,
+    /// Every commit across slots is serial.
+    pub no_parallel_commit: bool,
+    /// The WAL stores no votes, as in a node that has not joined yet.
+    pub no_stored_votes: bool,
+    /// No link tells the node's clock, so the writes that it gets name no term, like reads.
+    pub no_link_clocks: bool,
+}
+
+impl Switches {
+    /// As in a real node.
+    pub const NONE: Self = Self {
+        no_batches: false,
+        no_guesses: false,
+        no_parallel_commit: false,
+        no_stored_votes: false,
+        no_link_clocks: false,
+    };
+    /// Only [`Self::no_batches`].
+    pub const NO_BATCHES: Self = Self { no_batches: true, ..Self::NONE };
+    /// Only [`Self::no_guesses`].
+    pub const NO_GUESSES: Self = Self { no_guesses: true, ..Self::NONE };
+    /// Only [`Self::no_parallel_commit`].
+    pub const NO_PARALLEL_COMMIT: Self = Self { no_parallel_commit: true, ..Self::NONE };
 }
 
 /// A size or count from which another path runs. Both values must give clients the same results.

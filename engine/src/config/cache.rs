@@ -1,7 +1,6 @@
 //! `--cache`: the defaults that it changes, and the flags that it excludes.
 
 use piccolo_core::shard::PlacementMode;
-use piccolo_schema::features::{CACHE, has};
 use piccolo_store::Policy;
 
 use super::{ConfigError, GivenSettings};
@@ -40,11 +39,6 @@ impl GivenSettings {
                 self.placement == Some(PlacementMode::Teams),
                 "placement",
                 "a cache has one replica of each key, and so no teams: remove --placement",
-            ),
-            (
-                self.compatible_with.is_some_and(|release| !has(release.features, CACHE)),
-                "compatible-with",
-                "releases before 0.6.0 cannot run a cache: remove one of the flags",
             ),
         ];
         let given = flags.into_iter().filter(|&(is_given, ..)| is_given && self.is_cache());

@@ -50,6 +50,9 @@ impl Gossip {
             self.refuse(from, id, Refusal::Version(versions));
             return Ok(());
         }
+        if self.refuse_if_old((from, id), update.features) {
+            return Ok(());
+        }
         if self.requires_teams && update.features & RELEASE_0_7 == 0 {
             self.refuse(from, id, Refusal::Version((VERSION_WITH_TEAMS, VERSION_WITH_TEAMS)));
             return Ok(());

@@ -141,6 +141,7 @@ impl Gossip {
         self.enter_cluster(now, cluster, locator);
         nodes.retain(|node| {
             !self.refuse_rollback((node.peer, node.id), &node.name)
+                && !self.refuse_if_old((node.peer, node.id), node.features)
                 && self.grant_or_refuse_name(now, node.peer, node.clone()).is_some()
         });
         self.merge(now, self.id, nodes.clone(), UpdateSource::Gossip);

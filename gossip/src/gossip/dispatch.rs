@@ -251,6 +251,14 @@ impl Gossip {
             }
             _ => {}
         }
+        // This node has entered on the first part of the welcome.
+        if matches!(message.body, Body::Welcome(_))
+            && self.me().said == State::Joining
+            && let Some(fatal) = self.old_member_among(&message.updates)
+        {
+            self.stop_with_fatal(fatal);
+            return Ok(());
+        }
         self.detect_replay_announcement(&message);
         let source = match message.body {
             Body::Table | Body::Welcome(_) => UpdateSource::Table,

@@ -202,6 +202,14 @@ impl Gossip {
         else {
             return self.schedule_join(now);
         };
+        if let Some(fatal) = self.old_member_among(&members) {
+            // A withdrawal is a leave for good, which would void the replicas in a directory.
+            let choice = self.pending_join.current_choice(now, &self.config);
+            if let Some(choice) = choice.filter(|_| self.pending_join.rejoin.is_none()) {
+                self.withdraw_join(choice);
+            }
+            return self.stop_with_fatal(fatal);
+        }
         self.enter_cluster(now, cluster, locator);
         // Our roster may show that the sender has no right to its own name.
         let sender = members.iter().find(|member| member.id == by);

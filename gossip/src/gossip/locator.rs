@@ -13,7 +13,7 @@ use crate::protocol::message::Refusal;
 
 /// The protocol version that a node without the feature bit is told to upgrade to. It cannot read
 /// a more specific refusal.
-const VERSION_WITH_LOCATORS: u16 = 2;
+pub(super) const VERSION_WITH_LOCATORS: u16 = 2;
 
 impl Gossip {
     /// Lets this node enter any cluster whose locator satisfies `request`, and not only one with

@@ -301,21 +301,6 @@ mod tests {
         gossip.table.get("x").map(|x| Member { since: Moment(0), ..x.clone() })
     }
 
-    #[test]
-    fn a_voters_name_passes_to_a_serving_node_that_an_old_member_has_admitted() {
-        let current = piccolo_schema::features::SUPPORTED;
-        for (features, state, holder) in
-            [(0, State::Alive, 2), (0, State::Joining, 1), (current, State::Alive, 1)]
-        {
-            let voter = Member { features: STORES_VOTES, ..member("x", 1) };
-            let empty =
-                Member { generation: 2, state, said: state, peer: voter.peer, ..member("x", 2) };
-            let sender = Member { features, ..member("sender", 9) };
-            let entry = final_entry(vec![sender, voter, empty]).unwrap();
-            assert_eq!((entry.id, entry.takeovers()), (NodeId(holder), u64::from(holder == 2)));
-        }
-    }
-
     proptest! {
         #[test]
         fn updates_converge_in_any_order_and_with_duplicates(

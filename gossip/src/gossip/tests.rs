@@ -35,7 +35,7 @@ fn started(name: &str, start: Start) -> Gossip {
         shards,
         copies,
         protocol: piccolo_schema::limits::PROTOCOL,
-        features: 0,
+        features: piccolo_schema::features::SUPPORTED,
     };
     Gossip::new(me, start, Config::default(), Moment(0), 1).unwrap()
 }

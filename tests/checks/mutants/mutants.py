@@ -440,7 +440,7 @@ TRANSACTIONS = [
     Mutant("a vote does not wait for an fsync", PARTICIPANT + ".rs",
            "if is_prepared { (Done, Durability::Synced) }",
            "if is_prepared { (Done, Durability::Committed) }",
-           commit_rule("a_commit_is_serial_while")),
+           commit_rule("a_serial_commit_waits")),
     Mutant("a decision does not wait for an fsync", PARTICIPANT + ".rs",
            "active_at });\n        Durability::Synced",
            "active_at });\n        Durability::Committed",
@@ -917,9 +917,6 @@ READ_PERMITS = [
     Mutant("a locked slot issues permits", SHARD + "replicas/read_permits/issuer.rs",
            "self.local_slots[slot_index].has_nothing_pending()", "true",
            permit_test("a_slot_issues_no_permit")),
-    Mutant("a follower takes permits from release 0.5.0", SHARD + "replicas/read_permits/holder.rs",
-           "is_safe.then_some(issuer)?", "(is_safe || true).then_some(issuer)?",
-           permit_test("a_follower_takes_no_permit")),
 ]
 
 COORDINATION = SHARD + "features/transactions/coordinator/"
@@ -959,7 +956,7 @@ UNKNOWN_OUTCOMES = [
            unit("core", "a_write_with_a_short_timeout")),
 ]
 
-# Code for many slots, large values or older members, which random seeds must reach and check.
+# Code for many slots or large values, which random seeds must reach and check.
 SPECIAL_PATHS = [
     Mutant("a round reverses the priority of keys", SHARD + "features/blocking/rounds.rs",
            "keys: call.runs.iter()", "keys: call.runs.iter().rev()",
@@ -991,9 +988,6 @@ SPECIAL_PATHS = [
     Mutant("a transfer drops the type of a document or filter",
            "engine/command/src/cross_slot/transfer.rs",
            "?, collection.collection_type());", "?, collection.layout().into());",
-           VALUE_SEEDS),
-    Mutant("with an older member, all sources get one value", COORDINATION + "values/reads.rs",
-           "dumps.get(&key[..])", "dumps.values().next()",
            VALUE_SEEDS),
 ]
 
@@ -1227,13 +1221,11 @@ RETIREMENT = [
     Mutant("a retirement outlasts a later run of its member", NODE + "retirement.rs",
            "member.generation > it.generation", "false",
            unit("core", "retirement::tests::")),
-    Mutant("a member is retired beside an older release", RETIREMENT_PROPOSER,
-           "    && state.may_omit_retired_members()",
-           "    && (state.may_omit_retired_members() || true)",
-           operating("retirement::no_member_retires")),
-    Mutant("members that died beside an older release outvote the others", RETIREMENT_PROPOSER,
-           "!once_unneeded.contains(&it.id)", "!once_unneeded.contains(&it.id) || true",
-           operating("retirement::an_upgrade_by_replacing")),
+    Mutant("a retired old member refuses an upgrade", NODE + "old_members.rs",
+           "state.expected_members().filter(", "state.members().filter(",
+           operating("upgrade::a_retired_old_member")),
+    Mutant("the old bits of a roster refuse an upgrade", NODE + "old_members.rs",
+           " && !it.is_known_only_from_roster()", "", operating("upgrade::old_bits")),
     Mutant("a record overwrites a later one", "engine/core/src/users/stored_settings.rs",
            "entry.changed_at_millis == change.read_at_millis", "true",
            unit("core", "a_record_changes_only_if")),
@@ -1246,9 +1238,6 @@ RETIREMENT = [
     Mutant("a recovery waits for a retired member", NODE + "roster.rs",
            "omits_retired && state", "false && omits_retired && state",
            operating("retirement::an_outage")),
-    Mutant("a recovery omits retired members beside an older release", NODE + "retirement.rs",
-           "has(self.gossip.features(), RELEASE_0_7)", "true",
-           operating("retirement::beside_an_older_release")),
     Mutant("a cut-over does not wait for a retired member", SHARD + "features/read_only.rs",
            "let nodes = all_nodes(io).map(", "let nodes = io.env.context.members.nodes.iter().map(",
            operating("the_query_waits_for_a_node")),
@@ -1411,19 +1400,8 @@ TEAMS = [
            operating("teams::a_new_node_replaces_a_stopped")),
     Mutant("a name keeps its team after a leave", TEAM_STATE,
            ".chain(gone);", ".chain(gone.take(0));", operating("teams::a_reused_name")),
-    Mutant("a retired member keeps its team", TEAM_STATE,
-           "state.retirements.is_retired(it)", "false", operating("teams::an_older_node_may")),
     Mutant("teams merge during a pause", TEAM_STATE,
            "!state.is_rebalancing_paused()", "true", operating("teams::incomplete_teams_merge")),
-    Mutant("an upgrade switches a large cluster to teams", TEAM_STATE,
-           ".is_some() && is_large", ".is_some() && is_large && false",
-           operating("teams::an_older_node")),
-    Mutant("an older node joins a large cluster with teams", "gossip/src/gossip/admission.rs",
-           "if self.requires_teams &&", "if self.requires_teams && false &&",
-           operating("teams::an_older_node")),
-    Mutant("an older node undoes the teams after an outage", TEAM_STATE,
-           ".count() > replicas;", ".count() > replicas && false;",
-           operating("teams::an_older_node_in_an_outage")),
     Mutant("a new node founds a team beside a suspect member", TEAM_STATE,
            "&& !has_suspect", "&& (!has_suspect || true)", operating("teams::a_new_node_replaces")),
     Mutant("a restart switches a cluster to teams", "engine/core/src/node.rs",

@@ -3,20 +3,18 @@
 use std::fs;
 
 use piccolo_schema::features::SUPPORTED;
-use piccolo_schema::release::Release;
+use piccolo_schema::release::{BITS_OF_0_4, Release};
 
 use crate::sources::{non_test_lines, product_files, report, root};
 
-/// The bits of the releases up to 0.4.0, which spent one for each capability.
-const BITS_OF_0_4: u64 = Release::OLDEST.features;
 /// The most bits for states of a node, such as `DATA_DIRECTORY`, that each later release may add.
 const STATE_BITS_PER_RELEASE_MAX: usize = 1;
 
 /// The feature bit of the next release. Only this bit keeps something new from all releases.
 const UNRELEASED_BIT: &str = "RELEASE_0_8";
-/// The variants of `ShardMessage` in release 0.6.0.
-const RELEASED_SHARD_MESSAGES: usize = 31;
-/// The files that define what a directory stores, and how many lines did so in release 0.6.0.
+/// The variants of `ShardMessage` in release 0.7.0.
+const RELEASED_SHARD_MESSAGES: usize = 37;
+/// The files that define what a directory stores, and how many lines did so in release 0.7.0.
 const RELEASED_STORED_KINDS: [(&str, usize); 10] = [
     ("engine/core/src/register/table.rs", 6),
     ("engine/core/src/users/stored_settings.rs", 2),
@@ -163,7 +161,7 @@ fn a_node_can_stay_compatible_with_the_latest_release() {
 #[test]
 fn the_help_the_manual_and_the_chart_list_each_compatible_release() {
     for path in [
-        "deploy/helm/piccolo/values.schema.json",
+        "deploy/helm/piccolo/templates/checks.yaml",
         "docs/reference/configuration.md",
         "engine/admin-api/src/settings/table.rs",
     ] {

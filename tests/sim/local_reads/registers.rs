@@ -174,7 +174,6 @@ impl Registers {
         calls: &[CallId],
         reply: &Value,
         now: Moment,
-        allows_late_writes: bool,
     ) -> Option<Vec<usize>> {
         let mut changed = Vec::new();
         for (at, &(number, index)) in calls.iter().enumerate() {
@@ -186,7 +185,7 @@ impl Registers {
             let item = if let Value::Array(Some(items)) = reply { items.get(at)? } else { reply };
             let (answer, value) = match (call.action, item) {
                 (_, Value::Error(text)) if text.starts_with("UNKNOWN ") => {
-                    if !allows_late_writes && !call.action.is_read_only() {
+                    if !call.action.is_read_only() {
                         call.unknown_at = Some(now.0);
                         changed.push(history.register);
                     }

@@ -21,7 +21,6 @@ use rand::{RngExt, SeedableRng};
 
 use super::Fault;
 use super::fault::cut_shapes;
-use crate::cluster::Host;
 use crate::cluster::StartMode;
 use crate::conditions::NetworkConditions;
 use crate::faults::Condition;
@@ -137,8 +136,7 @@ impl Simulation {
         let shards: Vec<u16> = (0..=nodes).map(|_| rng.random_range(1..=3)).collect();
         let mut world = World::with_replicas(seed, &shards, replicas);
         settings.configure(&mut world.hosts);
-        let is_current = |it: &Host| it.unknown_features == 0 && it.compatible_with.is_none();
-        world.hosts[0].creates_teams = seed % 7 >= 3 && world.hosts.iter().all(is_current);
+        world.hosts[0].creates_teams = seed % 7 >= 3;
         if has_local_reads && replicas == 3 && rng.random_bool(0.5) {
             world.hosts.iter_mut().for_each(|it| it.zone.push_str(["a", "b", "c"][it.index % 3]));
         }

@@ -48,8 +48,6 @@ pub(super) struct Transaction {
     pub(super) fate: Fate,
     /// A power cut may have removed it as a whole, or the elements that it read.
     pub(super) may_be_lost: bool,
-    /// It may take effect after its `UNKNOWN`, as in a cluster with an older member.
-    pub(super) may_be_late: bool,
     /// Equal for the transactions that a client has sent at once.
     pub(super) pipeline: Option<usize>,
 }
@@ -57,16 +55,7 @@ pub(super) struct Transaction {
 impl Transaction {
     pub(super) fn new(command: &'static str, steps: Vec<Step>, invoked: Moment) -> Self {
         let (answered, fate) = (Moment::NEVER, Fate::Unknown);
-        Self {
-            command,
-            steps,
-            invoked,
-            answered,
-            fate,
-            may_be_lost: false,
-            may_be_late: false,
-            pipeline: None,
-        }
+        Self { command, steps, invoked, answered, fate, may_be_lost: false, pipeline: None }
     }
 
     pub(super) fn appends(&self) -> impl Iterator<Item = (&str, usize)> {
@@ -182,7 +171,7 @@ fn check_winners(committed: &[&Transaction], findings: &mut Findings) {
 /// wrote. Nothing is promised for the keys that it only read.
 fn check_unknown(committed: &[&Transaction], lists: &Lists, findings: &mut Findings) {
     let durable = || committed.iter().filter(|it| !it.may_be_lost);
-    for unknown in durable().filter(|it| it.fate == Fate::Unknown && !it.may_be_late) {
+    for unknown in durable().filter(|it| it.fate == Fate::Unknown) {
         for (key, element) in unknown.appends() {
             let ahead = lists[key].split(|it| *it == element).next().unwrap_or_default();
             for later in durable().filter(|it| it.invoked >= unknown.answered) {
@@ -274,13 +263,13 @@ mod tests {
         };
         let time = |at: usize| words[at].parse().map_or(Moment::NEVER, Moment);
         let fate = match words[0] {
-            "unknown" | "older" => Fate::Unknown,
+            "unknown" => Fate::Unknown,
             "refused" => Fate::Refused,
             _ => Fate::Acknowledged,
         };
         let new = Transaction::new("MULTI", words[3..].iter().map(step).collect(), time(1));
-        let (may_be_lost, may_be_late) = (words[0] == "cut", words[0] == "older");
-        Transaction { answered: time(2), fate, may_be_lost, may_be_late, ..new }
+        let may_be_lost = words[0] == "cut";
+        Transaction { answered: time(2), fate, may_be_lost, ..new }
     }
 
     fn findings(history: &[&str], x: &str, y: &str) -> Findings {
@@ -325,9 +314,8 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_may_be_late_without_a_reply_with_an_older_member_or_in_a_power_cut() {
+    fn a_transaction_may_be_late_without_a_reply_or_in_a_power_cut() {
         assert_broken(&["unknown 1 ? x+1", "ok 3 4 x="], "1", "", &[]);
-        assert_broken(&["older 1 2 x+1", "ok 3 4 x="], "1", "", &[]);
         assert_broken(&["unknown 1 2 x+1", "cut 3 4 x="], "1", "", &[]);
     }
 

@@ -7,7 +7,6 @@
 mod reference;
 mod templates;
 
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::time::Moment;
 
 use super::workload::Awaited;
@@ -110,9 +109,8 @@ impl World {
     }
 
     fn add_key_set(&mut self) -> usize {
-        let has_old_member = self.hosts.iter().any(|it| it.unknown_features & RELEASE_0_5 != 0);
         let families = [&MODULE_TYPES, &SETS, &SETS, &LISTS, &HASHES, &STRINGS, &STRINGS];
-        let family = self.pick(&families[usize::from(has_old_member)..]);
+        let family = self.pick(&families);
         let (operations, next_reads) = (Vec::new(), Vec::new());
         self.transactions.key_sets.push(KeySet {
             family,

@@ -339,7 +339,6 @@ impl World {
                     findings.violations.push(format!("wrong reply: {reply:?} to {transaction}"));
                 }
                 if fate == Fate::Unknown {
-                    transaction.may_be_late = self.shared_keys.allows_late_writes;
                     self.read_written_lists(client, number);
                 }
             }

@@ -29,15 +29,19 @@
 {{- if and .Values.settings.sync (not .Values.persistence.enabled) }}
 {{- fail "settings.sync needs persistence.enabled=true" }}
 {{- end }}
+{{- with .Values.compatibleWith }}
+{{- if regexMatch "^0\\.[0-6](\\.|$)" . }}
+{{- fail "compatibleWith is too old: first finish the upgrade to 0.7.0, with its chart and image and an empty compatibleWith" }}
+{{- else if ne . "0.7.0" }}
+{{- fail "compatibleWith must be 0.7.0, the only earlier release to which the nodes can return" }}
+{{- end }}
+{{- end }}
 {{- if .Values.cache }}
 {{- if gt (int .Values.settings.replicas) 1 }}
 {{- fail "a cache has one copy of each key: remove settings.replicas, or set cache=false" }}
 {{- end }}
 {{- if .Values.settings.sync }}
 {{- fail "a cache keeps no keys on disk: remove settings.sync" }}
-{{- end }}
-{{- if has .Values.compatibleWith (list "0.4.0" "0.5.0") }}
-{{- fail "releases before 0.6.0 cannot run a cache: remove compatibleWith" }}
 {{- end }}
 {{- if .Values.localReads }}
 {{- fail "a cache has no followers that could serve reads: remove localReads" }}

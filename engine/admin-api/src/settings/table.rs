@@ -133,7 +133,7 @@ macro_rules! settings_table {
     /// Seconds before a dead node's replicas are recreated on other nodes
     "down-grace": flag(REBALANCING, "SECONDS").by_default("30").within(1..=3600, "seconds"),
         given down_grace: u64 = whole("seconds without a unit, from 1 to 3600, such as 30");
-    /// Use no format or message that this release lacks (0.4.0, 0.5.0, 0.6.0), to allow a return
+    /// Use no format or message that this release lacks (0.7.0), to allow a return
     "compatible-with": flag(PROCESS, "RELEASE"), given compatible_with: Release;
     /// Milliseconds that a command waits for the leader of its slot
     "leader-wait": flag(LIMITS, "MILLIS").by_default("5000").within(100..=10_000, "milliseconds"),

@@ -72,9 +72,7 @@ impl Node {
                 self.members().filter(|it| it.state.is_live() && !has(it.features, RELEASE_0_6));
             status.ignoring_read_only = old.map(|it| it.name.clone()).collect();
         }
-        if self.teams.are_required {
-            status.ignoring_teams.clone_from(&self.teams.older_members);
-        }
+        status.ignoring_teams = self.live_old_members();
         status
     }
 

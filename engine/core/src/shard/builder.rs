@@ -10,6 +10,7 @@ use super::Shard;
 use super::context::control::{Control, ShardConfig};
 use super::context::members::Members;
 use super::replicas::partition::SlotPartition;
+use crate::simulation::Switches;
 
 /// What all shards of a node start with.
 #[derive(Debug)]
@@ -26,6 +27,8 @@ pub struct ShardBuilder {
     pub compatible_with: Option<Release>,
     /// Only for the simulator: the feature bits that the shards lack, as an older release would.
     pub hidden_features: Option<u64>,
+    /// Only for the simulator.
+    pub switches: Switches,
 }
 
 impl ShardBuilder {
@@ -38,6 +41,7 @@ impl ShardBuilder {
             derived_limits: None,
             compatible_with: None,
             hidden_features: None,
+            switches: Switches::NONE,
         }
     }
 
@@ -56,6 +60,7 @@ impl ShardBuilder {
     ) -> Shard {
         let mut shard = Shard::new(ShardConfig { index, ..self.config.clone() }, now);
         shard.env.peers.handshake.hidden_features = self.hidden_features;
+        shard.env.context.switches = self.switches;
         if self.compatible_with.is_some() {
             let features = Release::supported_features(self.compatible_with);
             shard.env.peers.handshake.features = features;

@@ -36,6 +36,7 @@ use crate::lease_grants::Timing;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::announcement::Announcements;
 use crate::shard::protocol::step::AttemptIds;
+use crate::simulation::Switches;
 use crate::stats::activity::ActivityMeter;
 use crate::stats::counters::{Counters, Proto, SharedCounters};
 use crate::stats::info::InfoGauges;
@@ -121,6 +122,8 @@ pub(crate) struct Context {
     pub(crate) pops_paused_at: Option<Moment>,
     /// Generates the ids for the attempts of transactions across slots.
     pub(crate) attempt_ids: AttemptIds,
+    /// Only tests set any.
+    pub(crate) switches: Switches,
 }
 
 impl Context {
@@ -166,6 +169,7 @@ impl Context {
             shutdown_began_at: None,
             pops_paused_at: None,
             attempt_ids: AttemptIds::new(me, index),
+            switches: Switches::NONE,
         };
         context.counters.entry_and_byte_totals.databases =
             context.own_state().memory.databases.clone();

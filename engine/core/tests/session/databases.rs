@@ -1,11 +1,8 @@
 //! Tests of databases, where Piccolo differs from Redis.
 
-use std::sync::Arc;
+use piccolo_core::shard::ListenerKind;
 
-use piccolo_core::shard::{Control, ListenerKind, Members, PeerView};
-use piccolo_schema::ids::NodeId;
-
-use crate::{Node, send, send_with_old_member};
+use crate::Node;
 
 #[test]
 fn commands_pipelined_after_select_use_its_database() {
@@ -13,19 +10,6 @@ fn commands_pipelined_after_select_use_its_database() {
     let set = "*3\n$3\nSET\n$1\na\n$1\n1\n";
     node.send(&format!("*2\n$6\nSELECT\n$2\n16\n{set}*1\n$5\nRESET\n{set}"));
     assert_eq!(node.send("GET a\nSELECT 16\nRENAME a b\n").0, "$1\n1\n+OK\n+OK\n");
-}
-
-#[test]
-#[ignore = "needs more time than `cargo test` has"]
-fn crossslot_errors_suggest_a_single_slot_database() {
-    let scripts = ["'' 2 a b", "\"redis.call('get', 'b')\" 1 a", "\"redis.call('keys', '*')\" 0"];
-    let lines = scripts.map(|script| format!("EVAL {script}\n"));
-    for line in lines.iter().map(String::as_str).chain(["MSETNX a 1 b 2\n", "COPY a b\n"]) {
-        assert!(send_with_old_member(line).0.contains("single-slot database (16 to 31)"), "{line}");
-        assert!(!send_with_old_member(&format!("SELECT 16\n{line}")).0.contains("\n-"), "{line}");
-        assert!(send(line).0.starts_with(['$', ':']), "{line}");
-    }
-    assert!(send("MOVE a 16\n").0.starts_with("-CROSSSLOT"));
 }
 
 #[test]
@@ -63,15 +47,4 @@ fn a_large_database_is_listed_and_scanned_to_its_end() {
     let clear = "local at, n = '0', 0 repeat local page = redis.call('scan', at, 'count', 500) \
         at, n = page[1], n + redis.call('unlink', '', unpack(page[2])) until at == '0' return n";
     assert_eq!(node.send(&format!("EVAL \"{clear}\" 0\nDBSIZE\n")).0, ":9000\n:0\n");
-}
-
-#[test]
-fn with_an_old_version_in_the_cluster_only_database_0_is_served() {
-    let mut node = Node::new(None);
-    let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
-    node.shard.control(Control::Members(Arc::new(Members { peers, ..Members::default() })));
-    for line in ["SELECT 1", "EVAL return 0", "SCRIPT LOAD return", "MOVE a 1", "COPY a a DB 1"] {
-        assert!(node.send(&format!("{line}\n")).0.contains("upgrade every node"), "{line}");
-    }
-    assert_eq!(node.send("SELECT 0\nCOPY {1} 1 DB 0\nFLUSHALL\n").0, "+OK\n:0\n+OK\n");
 }

@@ -1,26 +1,11 @@
 //! Tests of cross-slot commands on collections, and other cases where collections differ from
 //! Redis.
 
-use std::sync::Arc;
+use piccolo_core::shard::ListenerKind;
 
-use piccolo_core::shard::{Control, ListenerKind, Members, PeerView};
-use piccolo_schema::features::{RELEASE_0_5, SUPPORTED};
-use piccolo_schema::ids::NodeId;
-
-use crate::{Node, send, send_with_old_member};
-
-const TRANSFER_TOO_LARGE: &str = "-CROSSSLOT More than 250000 elements or 16 MiB would be";
+use crate::{Node, send};
 
 impl Node {
-    /// A node whose cluster has a member that cannot transfer values in pages.
-    pub(crate) fn with_transfer_limit() -> Self {
-        let mut node = Self::new(None);
-        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
-        let members = Members { peers, features: SUPPORTED & !RELEASE_0_5, ..Members::default() };
-        node.shard.control(Control::Members(Arc::new(members)));
-        node
-    }
-
     /// Adds `count` members of 1 MiB each to a set.
     fn fill(&mut self, key: &str, count: usize) {
         let script = format!(
@@ -38,44 +23,6 @@ fn a_pipeline_and_a_transaction_keep_their_order() {
     assert_eq!(send(lines).0, replies);
     let queued = "+QUEUED\n".repeat(5);
     assert_eq!(send(&format!("MULTI\n{lines}EXEC\n")).0, format!("+OK\n{queued}*5\n{replies}"));
-}
-
-#[test]
-#[ignore = "needs more time than `cargo test` has"]
-fn one_source_may_exceed_the_transfer_limit_and_two_may_not() {
-    let mut node = Node::with_transfer_limit();
-    node.send("SADD few 1 2\nSADD a 1\nSADD b 1\nSET d old\n");
-    for key in ["a", "b"] {
-        node.fill(key, 17);
-        let lines =
-            format!("SINTER few {key}\nSINTERSTORE {{few}}d {key} few\nZDIFF 2 few {key}\n");
-        assert_eq!(node.send(&lines).0, "*1\n$1\n1\n:1\n*1\n$1\n2\n");
-    }
-    for line in ["SINTER a b", "SUNIONSTORE d a", "SINTERSTORE few few a", "SORT a ALPHA STORE d"] {
-        let (replies, _) = node.send(&format!("{line}\nGET d\nSCARD few\n"));
-        assert!(
-            replies.starts_with(TRANSFER_TOO_LARGE) && replies.contains("{hashtag}"),
-            "{line}: {replies}"
-        );
-        assert!(replies.ends_with("$3\nold\n:2\n"), "{line}: {replies}");
-    }
-    assert_eq!(node.send("SUNIONSTORE a a few\nSUNIONSTORE {a}d a\n").0, ":19\n:19\n");
-}
-
-#[test]
-#[ignore = "needs more time than `cargo test` has"]
-fn sources_that_together_exceed_the_transfer_limit_are_refused() {
-    let mut node = Node::with_transfer_limit();
-    for key in ["a", "b", "c", "d"] {
-        node.fill(key, 6);
-    }
-    assert_eq!(node.send("SINTERCARD 5 a b c b c\n").0, ":6\n");
-    assert!(node.send("SINTERCARD 4 a b c d\n").0.starts_with(TRANSFER_TOO_LARGE));
-    for key in ["a", "b", "c"] {
-        node.fill(key, 12);
-        assert_eq!(node.send("SINTERCARD 3 a b c\n").0, ":6\n", "the heaviest, {key}, stays");
-        node.send(&format!("SUNIONSTORE {key} d\n"));
-    }
 }
 
 #[test]
@@ -207,20 +154,6 @@ fn the_patterns_of_sort_reach_any_slot() {
 }
 
 #[test]
-fn with_an_old_member_the_patterns_of_sort_stay_in_the_slot() {
-    let send = send_with_old_member;
-    let sorted = |select, pattern| send(&sort_by(select, pattern)).0;
-    for (select, pattern) in [(16, "w*"), (0, "{l}w*"), (0, "w*{l}")] {
-        assert!(sorted(select, pattern).ends_with("*2\n$1\n2\n$1\n1\n"), "{pattern}");
-    }
-    for pattern in ["w*", "{m}w*", "{l*}"] {
-        assert!(sorted(0, pattern).contains("-CROSSSLOT A BY or GET pattern"), "{pattern}");
-    }
-    assert!(send("SORT none GET w*\n").0.starts_with("-CROSSSLOT"));
-    assert!(send("RPUSH l {m}\nSORT l ALPHA GET *{l}\n").0.contains("-CROSSSLOT"));
-}
-
-#[test]
 fn sort_does_not_repeat_a_long_value_without_end() {
     let lines = format!("SETRANGE {{l}}1 1048576 x\nRPUSH l{}\n", " 1".repeat(64));
     let (replies, _) = send(&format!("{lines}SORT l GET {{l}}* STORE l\nLINDEX l 0\n"));
@@ -228,8 +161,8 @@ fn sort_does_not_repeat_a_long_value_without_end() {
 }
 
 #[test]
-fn the_cluster_port_and_scripts_beside_an_old_member_check_the_slots_of_movable_keys() {
-    let (mut node, mut with_old_member) = (Node::new(None), Node::with_old_member());
+fn only_the_cluster_port_checks_the_slots_of_movable_keys() {
+    let mut node = Node::new(None);
     let client = node.shard.accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Cluster);
     for cross_slot_line in
         ["ZUNION 2 a b", "ZDIFFSTORE b 1 a", "LMPOP 2 a b LEFT", "SORT a STORE b"]
@@ -240,8 +173,6 @@ fn the_cluster_port_and_scripts_beside_an_old_member_check_the_slots_of_movable_
             let (replies, _) = node.send_as(client, &format!("{line}\n"));
             assert_eq!(replies.starts_with("-CROSSSLOT"), is_refused, "{line}: {replies}");
             let script = format!("EVAL return(redis.call(unpack(ARGV))) 1 a {line}\n");
-            let (replies, _) = with_old_member.send(&script);
-            assert_eq!(replies.starts_with('-'), is_refused, "{line}: {replies}");
             assert!(node.send(&script).0.starts_with(['*', ':', '$']), "{line}");
         }
     }
@@ -252,59 +183,6 @@ fn the_key_length_limit_applies_to_movable_keys() {
     let (replies, _) =
         send(&format!("*4\n$5\nZDIFF\n$1\n2\n$1\na\n$65537\n{}\n", "k".repeat(65537)));
     assert_eq!(replies, "-ERR key of 65537 bytes exceeds the limit of 65536\n");
-}
-
-#[test]
-fn with_an_old_version_in_the_cluster_a_transaction_on_collections_is_discarded() {
-    let mut node = Node::new(None);
-    node.send("SADD s 1\nMULTI\nSET a 1\nSADD b 1\n");
-    let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
-    node.shard.control(Control::Members(Arc::new(Members { peers, ..Members::default() })));
-    for line in ["EXEC", "SUNIONSTORE a s b", "SORT s STORE {s}a"] {
-        assert!(node.send(&format!("{line}\n")).0.contains("upgrade every node first"), "{line}");
-    }
-    assert_eq!(node.send("DBSIZE\nSUNION b s\n").0, ":1\n*1\n$1\n1\n");
-}
-
-#[test]
-#[ignore = "needs more time than `cargo test` has"]
-fn a_transaction_is_refused_exactly_if_a_member_lacks_a_feature_that_a_row_requires() {
-    for feature in (0..u64::BITS).map(|bit| 1 << bit).filter(|bit| SUPPORTED & bit != 0) {
-        let mut node = Node::new(None);
-        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
-        let members = Members { peers, features: SUPPORTED & !feature, ..Members::default() };
-        node.shard.control(Control::Members(Arc::new(members)));
-        for line in ["GET a", "HLEN a", "GETBIT a 0", "XLEN a", "SORT_RO a", "EVAL return 0"] {
-            let name = line.split(' ').next().unwrap();
-            let requires = piccolo_command::find(name.as_bytes()).unwrap().requires();
-            let (replies, _) = node.send(&format!("MULTI\n{line}\nEXEC\n"));
-            let is_refused = replies.contains("upgrade every node first");
-            assert_eq!(is_refused, requires & feature != 0, "{line} without {feature}: {replies}");
-            assert_eq!(replies.contains("EXECABORT"), is_refused, "{line}: {replies}");
-        }
-    }
-}
-
-#[test]
-fn a_transaction_with_a_newer_option_is_discarded_while_a_member_lacks_it() {
-    let queue = "MULTI\nSET a 1\nBITCOUNT a 0\n";
-    for (before, after) in [(queue, ""), ("PING\n", queue)] {
-        let mut node = Node::new(None);
-        node.send(before);
-        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
-        let features = SUPPORTED & !piccolo_schema::features::EXTENDED_COMMANDS;
-        node.shard.control(Control::Members(Arc::new(Members {
-            peers,
-            features,
-            ..Members::default()
-        })));
-        let (replies, _) = node.send(&format!("{after}EXEC\n"));
-        assert!(
-            replies.contains("upgrade every node") && replies.contains("EXECABORT"),
-            "{replies}"
-        );
-        assert_eq!(node.send("EXISTS a\n").0, ":0\n");
-    }
 }
 
 #[test]

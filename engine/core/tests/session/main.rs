@@ -23,10 +23,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_core::shard::{
-    Action, ConnectionId, Control, ListenerKind, ListenerSettings, Members, PeerView, Shard,
-    ShardConfig,
+    Action, ConnectionId, Control, ListenerKind, ListenerSettings, Shard, ShardConfig,
 };
-use piccolo_schema::features::{SUPPORTED, TRANSACTIONS};
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
@@ -46,15 +44,6 @@ impl Node {
         shard.control(Control::Enter { cluster: ClusterId(7), create: true });
         let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
         Self { shard, client, now }
-    }
-
-    /// A node whose cluster has a member that does not know transactions across slots.
-    fn with_old_member() -> Self {
-        let mut node = Self::new(None);
-        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
-        let members = Members { peers, features: SUPPORTED & !TRANSACTIONS, ..Members::default() };
-        node.shard.control(Control::Members(Arc::new(members)));
-        node
     }
 
     /// Connects another client.
@@ -98,11 +87,6 @@ impl Node {
 
 fn send(lines: &str) -> (String, bool) {
     Node::new(None).send(lines)
-}
-
-/// Like [`send`], for [`Node::with_old_member`].
-fn send_with_old_member(lines: &str) -> (String, bool) {
-    Node::with_old_member().send(lines)
 }
 
 /// Like [`send`], for a node that requires a password.
@@ -233,28 +217,6 @@ fn atomic_two_key_commands_work_across_slots() {
         node.send("SET a v\n");
         assert_eq!(node.call(node.client, &format!("{line}\nGET a\nGET b")), replies, "{line}");
     }
-}
-
-/// With keys in two slots, neither key is touched. A transaction still runs its other commands.
-#[test]
-fn with_an_old_member_atomic_two_key_commands_need_one_slot() {
-    let crossed = "-CROSSSLOT Keys in request don't hash to the same slot: give them the same \
-        {hashtag}, or use a single-slot database (16 to 31)\n";
-    for line in ["MSETNX a 1 b 2", "RENAME a b", "RENAMENX a b", "COPY a b"] {
-        let (replies, _) = send_with_old_member(&format!("SET a v\n{line}\nGET a\nGET b\n"));
-        assert_eq!(replies, format!("+OK\n{crossed}$1\nv\n$-1\n"), "{line}");
-    }
-    let (replies, _) = send_with_old_member(
-        "MSETNX {s}a 1 {s}b 2\nRENAME {s}a {s}c\nCOPY {s}b {s}a\nMGET {s}a {s}b {s}c\n\
-         MULTI\nRENAME a b\nDELIFEQ {s}a 2\nMSETNX x 1\nEXEC\n",
-    );
-    assert_eq!(
-        replies,
-        format!(
-            ":1\n+OK\n:1\n*3\n$1\n2\n$1\n2\n$1\n1\n\
-             +OK\n+QUEUED\n+QUEUED\n+QUEUED\n*3\n{crossed}:1\n:1\n"
-        )
-    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use piccolo_core::shard::ScriptTime;
 
-use crate::{Node, send, send_with_old_member};
+use crate::{Node, send};
 
 /// The SHA-1 of `return 1`.
 const SHA: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
@@ -141,13 +141,11 @@ fn neither_flushdb_nor_a_transaction_lets_scripts_write_more() {
 fn limits_that_redis_lacks_have_another_code_than_err() {
     let fill = "for i = 1, 70 do redis.call('rpush', 'l', ('x'):rep(2^20)) end";
     for (script, code) in [
-        ("redis.call('get', 'a') redis.call('get', 'b')", "-CROSSSLOT "),
-        ("redis.call('get', 'a') redis.call('keys', '*')", "-CROSSSLOT "),
         ("return ('x'):rep(2^29)", "-LIMIT "),
         ("while true do end", "-LIMIT "),
         (&format!("{fill} redis.call('lrange', 'l', 0, -1)"), "-LIMIT the reply is longer"),
     ] {
-        let replies = send_with_old_member(&format!("EVAL \"{script}\" 0\n")).0;
+        let replies = send(&format!("EVAL \"{script}\" 0\n")).0;
         assert!(replies.starts_with(code), "{script}: {replies}");
     }
 }
@@ -185,18 +183,6 @@ fn a_script_with_a_random_first_key_writes_one_key() {
     let mut node = Node::new(None);
     let (key, _) = node.send(&format!("EVAL \"{script}\" 0\n"));
     assert_eq!(node.send("KEYS *\n").0, format!("*1\n{key}"));
-}
-
-#[test]
-fn with_an_old_member_a_random_first_key_gets_an_error_with_advice() {
-    let set = |tag| {
-        send_with_old_member(&format!(
-            "EVAL \"redis.call('set', '{tag}' .. math.random(), 1)\" 0\n"
-        ))
-        .0
-    };
-    assert!(set("r").contains("depends on randomness"));
-    assert_eq!(set("{r}"), "$-1\n");
 }
 
 #[test]
@@ -246,19 +232,6 @@ fn a_script_that_fails_at_a_limit_has_changed_nothing() {
 }
 
 #[test]
-fn with_an_old_member_a_script_is_rolled_back_only_if_it_fails_with_crossslot() {
-    for (rest, left) in [
-        ("redis.call('incr', 'b')", "5"),
-        ("return redis.pcall('incr', 'b')", "5"),
-        ("error('failed: ' .. redis.pcall('keys', '*').err)", "5"),
-        ("redis.pcall('incr', 'b')", "4"),
-        ("redis.pcall('incr', 'b') error('bad')", "4"),
-    ] {
-        assert_eq!(left_after(Node::with_old_member(), rest), left, "{rest}");
-    }
-}
-
-#[test]
 fn a_script_that_fails_otherwise_keeps_its_writes_as_in_redis() {
     for rest in [
         "error('bad')",
@@ -281,13 +254,6 @@ fn an_aborted_script_discards_its_transaction() {
         );
         assert!(replies.ends_with("\n:0\n"), "{replies}");
     }
-}
-
-#[test]
-fn with_an_old_member_an_aborted_script_discards_its_transaction_in_its_slot() {
-    let replies = send_with_old_member(&format!("MULTI\n{ABORTED_IN_A}INCR b\nEXEC\nEXISTS a\n")).0;
-    assert_eq!(replies.matches("\n-LIMIT Script aborted").count(), 3, "{replies}");
-    assert!(replies.ends_with("\n:1\n:0\n"), "{replies}");
 }
 
 #[test]

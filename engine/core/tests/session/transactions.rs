@@ -200,15 +200,10 @@ fn a_script_that_exceeds_a_limit_names_it_and_changes_nothing() {
             "local v = ('x'):rep(2^23) for i = 1, 9 do redis.pcall('set', '{a}' .. i, v) end",
             "-LIMIT a script across slots may write at most script-memory-max",
         ),
-        (
-            "redis.call('setrange', 'c', 17 * 2^20, 'x') redis.pcall('rename', 'c', 'd')",
-            "-CROSSSLOT More than 250000 elements or 16 MiB",
-        ),
         ("pcall(coroutine.wrap(redis.call), 'get', 'a')", "cannot call a command from a coroutine"),
         ("('a'):gsub('a', function() redis.call('get', 'a') end)", "cannot call a command from"),
     ] {
-        let is_transfer = limit.starts_with("-CROSSSLOT");
-        let mut node = if is_transfer { Node::with_transfer_limit() } else { Node::new(None) };
+        let mut node = Node::new(None);
         node.shard.set_script_time(ScriptTime { max: Duration::from_millis(50), clock: None });
         let script = format!("redis.call('incr', 'a') redis.call('incr', 'b'); {rest}");
         let replies = node.run(&format!("EVAL \"{script}\" 0"));
@@ -232,24 +227,6 @@ fn a_script_that_holds_locks_for_a_minute_is_aborted_and_changes_nothing() {
     let replies = node.run("INCR a");
     assert!(replies.starts_with("-LIMIT") && replies.contains("at most 60 s"), "{replies}");
     assert!(replies.ends_with(" :1"), "{replies}");
-}
-
-/// The MSETNX makes it lock its keys. Commands on single slots of one shard would run at once.
-#[test]
-fn a_multi_that_exceeds_a_limit_names_it_and_changes_nothing() {
-    for (lines, limit) in [
-        ("RENAME c d", "More than 250000 elements or 16 MiB"),
-        ("BITOP NOT d c", "More than 250000 elements or 16 MiB"),
-    ] {
-        let mut node = Node::with_transfer_limit();
-        node.run("SETRANGE c 20000000 x");
-        let replies = node.run(&format!("MULTI\nINCR a\n{lines}\nMSETNX b 1 e 1\nEXEC"));
-        assert!(
-            replies.contains("-EXECABORT") && replies.contains(limit),
-            "{lines}: {replies:.300}"
-        );
-        assert_eq!(node.run("KEYS *\nINCR a\nINCR b"), "*1 $1 c :1 :1", "{lines}");
-    }
 }
 
 /// The slot of `c` is prepared beside that of `b`, and decides beside that of `a`.

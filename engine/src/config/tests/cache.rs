@@ -13,7 +13,7 @@ fn a_cache_has_one_replica_and_evicts_unless_told_otherwise() {
     for (flags, is_cache, policy) in [
         ("--cache --members-dir d", true, Policy::AllLru),
         (&format!("--config {}", file.0.display()), true, Policy::AllLru),
-        ("--cache --compatible-with 0.6.0", true, Policy::AllLru),
+        ("--cache --compatible-with 0.7.0", true, Policy::AllLru),
         ("--cache --evict volatile-ttl", true, Policy::VolatileTtl),
         ("--replicas 1", false, Policy::Refuse),
     ] {
@@ -23,10 +23,8 @@ fn a_cache_has_one_replica_and_evicts_unless_told_otherwise() {
 }
 
 #[test]
-fn a_cache_refuses_disks_replicas_and_earlier_releases() {
-    for (flag, value) in
-        [("data-dir", "d"), ("sync", "always"), ("replicas", "3"), ("compatible-with", "0.5.0")]
-    {
+fn a_cache_refuses_disks_and_replicas() {
+    for (flag, value) in [("data-dir", "d"), ("sync", "always"), ("replicas", "3")] {
         let error = load(&format!("--create --cache --{flag} {value}")).unwrap_err();
         assert!(error.to_string().starts_with(&format!("--cache excludes --{flag},")), "{error}");
         assert_eq!(error.exit_code(), 2);

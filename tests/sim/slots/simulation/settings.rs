@@ -1,16 +1,12 @@
 //! The settings that a seed gives its cluster. Each of them chooses between paths in the core.
 
 use piccolo_core::shard::{Atomicity, PipelineOrder};
-use piccolo_schema::features::SUPPORTED;
-use piccolo_schema::release::Release;
+use piccolo_core::simulation::Switches;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::Scenario;
-use crate::cluster::Host;
-
-/// Among so many consecutive seeds, each earlier release has a member in one.
-const RELEASE_PERIOD: u64 = 7;
+use crate::cluster::{AS_0_7, Host};
 
 /// They depend only on the seed, so a change to the core does not change which seed has which.
 #[derive(Clone, Copy, Debug)]
@@ -24,8 +20,9 @@ pub(super) struct Settings {
     pub(super) has_low_thresholds: bool,
     /// Scripts across slots get only wrong guesses.
     pub(super) has_wrong_guesses: bool,
-    /// A host, and the release as which it acts.
-    older_member: Option<(usize, Release)>,
+    /// The host that acts as release 0.7.0.
+    older_member: Option<usize>,
+    switches: Switches,
     event_classes: &'static str,
     atomicity: Atomicity,
     pipeline_order: PipelineOrder,
@@ -35,12 +32,8 @@ impl Settings {
     pub(super) fn of(seed: u64, scenario: Scenario, forces_local_reads: bool) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed.rotate_left(32) ^ 0x5e77);
         let mut one_in = |count: u32| rng.random_ratio(1, count);
-        let release = Release::ALL.get(((seed + 4) % RELEASE_PERIOD) as usize).copied();
-        // The oldest release has neither local reads nor a home node.
-        let release = release.filter(|it| !forces_local_reads || *it != Release::OLDEST);
-        let is_recent = release != Some(Release::OLDEST);
         // Coprime periods give a few consecutive seeds the combinations that matter most.
-        let has_local_reads = seed.is_multiple_of(3) && is_recent || forces_local_reads;
+        let has_local_reads = seed.is_multiple_of(3) || forces_local_reads;
         // Some clients check guarantees that the weakest values give up.
         let atomicity = match (one_in(4), one_in(4)) {
             (true, _) => Atomicity::All,
@@ -56,10 +49,15 @@ impl Settings {
         };
         Self {
             has_local_reads,
-            has_home: one_in(if scenario == Scenario::Transactions { 3 } else { 6 }) && is_recent,
+            has_home: one_in(if scenario == Scenario::Transactions { 3 } else { 6 }),
             has_unsynced_disks: one_in(3),
             event_classes: ["Ex", "KEAnm", "", "", ""][(seed % 5) as usize],
-            older_member: release.map(|it| (rng.random_range(0..3), it)),
+            older_member: matches!(seed % 7, 2 | 3).then(|| rng.random_range(0..3)),
+            switches: match seed % 7 {
+                3 => Switches { no_batches: true, ..Switches::NO_PARALLEL_COMMIT },
+                4 => Switches::NO_GUESSES,
+                _ => Switches::NONE,
+            },
             has_low_thresholds: !matches!(seed % 11, 7 | 9),
             has_wrong_guesses: seed % 3 == 1,
             atomicity,
@@ -69,13 +67,13 @@ impl Settings {
 
     /// Sets the flags of all later processes.
     pub(super) fn configure(&self, hosts: &mut [Host]) {
-        if let Some((host, release)) = self.older_member {
-            hosts[host].unknown_features = SUPPORTED & !release.features;
+        if let Some(host) = self.older_member {
+            hosts[host].unknown_features = AS_0_7;
         }
         for host in hosts {
             // Under faults, the older member may return after a sender has asked for a feature.
             host.sends_unreadable_requests = false;
-            host.event_classes = self.event_classes;
+            (host.event_classes, host.switches) = (self.event_classes, self.switches);
             (host.atomicity, host.pipeline_order) = (self.atomicity, self.pipeline_order);
         }
     }

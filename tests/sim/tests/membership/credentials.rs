@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use piccolo_gossip::{Event, Gossip, Mismatch, PasswordMatch, Start, State};
-use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_sim::for_seeds;
 use piccolo_sim::membership::{JOIN_ONLY, World, address, is_stop, seconds};
@@ -17,11 +16,8 @@ enum Flags {
     Name(&'static str),
     /// Each byte stands for a password.
     Passwords(&'static [u8]),
-    /// A release that compares nothing. This build stands in for it, so it must meet no node that
-    /// sends it a name.
-    Released,
 }
-use Flags::{Name, Passwords, Plain, Released};
+use Flags::{Name, Passwords, Plain};
 
 /// Pairs of flags that refuse each other.
 const CONFLICTS: [(Flags, Flags); 2] =
@@ -50,7 +46,6 @@ fn configure(world: &mut World, index: usize, flags: Flags) {
         Plain => {}
         Name(name) => node.cluster_name = Some(name),
         Passwords(bytes) => node.passwords = Some(bytes.iter().map(|it| [*it; 32]).collect()),
-        Released => (node.passwords, node.features) = (None, node.features & !RELEASE_0_7),
     }
 }
 
@@ -387,17 +382,6 @@ fn one_member_with_another_password_keeps_no_newcomer_out() {
         converge(&mut world);
         start(&mut world, Passwords(b"a"), &[0, 1], JOIN_ONLY);
         converge(&mut world);
-    });
-}
-
-#[test]
-fn a_released_member_does_not_admit_a_newcomer_that_another_has_refused() {
-    let test = "a_released_member_does_not_admit_a_newcomer_that_another_has_refused";
-    for_seeds(test, 0..16, |seed| {
-        let mut world = World::new(seed, 0.0);
-        form(&mut world, &[Passwords(b"a"), Released]);
-        let newcomer = start(&mut world, Passwords(b"b"), &[0, 1], JOIN_ONLY);
-        assert_refused(&mut world, newcomer);
     });
 }
 

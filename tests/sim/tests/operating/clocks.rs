@@ -8,7 +8,7 @@ use piccolo_sim::client::Expected;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 use piccolo_sim::reply::{Value, line};
-use piccolo_sim::world::{World, start_all};
+use piccolo_sim::world::World;
 
 use crate::{SECOND, SEEDS, cluster, has_warned, leased_by, settle_and_assert_ok, status_at};
 
@@ -297,46 +297,6 @@ fn a_suspended_machine_has_the_time_of_its_clock() {
             settle_and_assert_ok(&mut world);
             application.run(&mut world, SECOND);
         }
-    });
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
-fn nodes_without_cluster_time_block_no_correction_of_clocks() {
-    for_seeds("nodes_without_cluster_time_block_no_correction_of_clocks", SEEDS, |seed| {
-        for released in 1..3 {
-            let mut world = World::with_replicas(seed, &[1, 2, 1], 3);
-            (0..released).for_each(|host| world.hosts[host].has_cluster_time = false);
-            start_all(&mut world, 3);
-            settle_and_assert_ok(&mut world);
-            Application::default().run(&mut world, SECOND);
-            (0..3).for_each(|host| world.set_system_clock(host, DAY_MILLIS));
-            world.run_until("all follow", 4 * SECOND, |world| is_ahead_by(world, DAY_MILLIS));
-            settle_and_assert_ok(&mut world);
-            assert_eq!(request(&mut world, 2, &["DBSIZE".into()]), [Value::Integer(KEYS as i64)]);
-        }
-    });
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
-fn an_upgrade_does_not_spread_a_wrong_clock() {
-    for_both_directions("an_upgrade_does_not_spread_a_wrong_clock", |seed, error| {
-        let mut world = World::with_replicas(seed, &[1, 2, 1], 3);
-        (1..3).for_each(|host| world.hosts[host].has_cluster_time = false);
-        world.set_system_clock(0, error);
-        start_all(&mut world, 3);
-        for host in 1..3 {
-            world.settle(60 * SECOND);
-            world.terminate(host);
-            world.drain(&[host]);
-            world.hosts[host].has_cluster_time = true;
-            world.start(host, &StartMode::Join(vec![0]));
-            world.run(5 * SECOND);
-            let now = world.time.now;
-            assert_eq!(world.instance(host).clock(now).wall, world.true_time(), "host {host}");
-        }
-        assert!(is_ahead_by(&mut world, 0), "{}", world.describe());
     });
 }
 

@@ -2,7 +2,6 @@
 
 use piccolo_admin_api::leaders::HomeReason;
 use piccolo_core::shard::ListenerKind;
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::Term;
 use piccolo_sim::client::Expected;
 use piccolo_sim::cluster::StartMode;
@@ -30,13 +29,8 @@ struct Scenario {
 
 impl Scenario {
     fn new(seed: u64, client_hosts: &[usize]) -> Self {
-        Self::with_features_unknown_to_one(seed, client_hosts, 0)
-    }
-
-    fn with_features_unknown_to_one(seed: u64, client_hosts: &[usize], features: u64) -> Self {
         let mut world = World::with_replicas(seed, &[1 + seed as u16 % 2; 3], 3);
         world.allow_gathering();
-        world.hosts[2].unknown_features = features;
         (0..3).for_each(|host| world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond));
         // As on a real node. Each new segment costs blocking fsyncs.
         (0..3).for_each(|host| world.drive(host).segment_bytes = Some(2 << 20));
@@ -257,15 +251,6 @@ fn health_checks_and_cluster_clients_gather_nothing() {
             it.world.clients[index].listener_kind = ListenerKind::Cluster;
         }
         it.assert_moves_nothing("GET k", 25);
-    });
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
-fn leaders_do_not_gather_beside_an_older_node() {
-    for_seeds("leaders_do_not_gather_beside_an_older_node", 0..1, |seed| {
-        let mut it = Scenario::with_features_unknown_to_one(seed, &[0; 3], RELEASE_0_5);
-        it.assert_moves_nothing(HOT_KEY, 25);
     });
 }
 

@@ -4,7 +4,6 @@ use piccolo_core::stats::activity;
 use piccolo_schema::ids::Term;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_sim::client::Expected;
-use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 use piccolo_sim::reply::command;
 
@@ -167,23 +166,6 @@ fn no_hot_slot_moves_or_returns_while_an_import_follows() {
         }
         assert_eq!(it.counts(), [2, 2, 2]);
         it.world.run(20 * SECOND);
-        assert_eq!(it.counts(), [6, 0, 0]);
-    });
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
-fn hot_slots_return_when_an_older_node_joins() {
-    for_seeds("hot_slots_return_when_an_older_node_joins", 0..1, |seed| {
-        let mut it = Scenario::new(seed, false);
-        it.load_all(25);
-        assert!(it.counts()[1] > 0);
-        it.world.terminate(2);
-        it.world.drain(&[2]);
-        it.world.hosts[2].knows_durable_voters = false;
-        it.world.start(2, &StartMode::Join(vec![0, 1]));
-        settle_and_assert_ok(&mut it.world);
-        it.load_all(25);
         assert_eq!(it.counts(), [6, 0, 0]);
     });
 }

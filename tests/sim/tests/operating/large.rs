@@ -75,24 +75,6 @@ fn a_large_cluster_fails_over_in_three_seconds_and_shrinks_again() {
     });
 }
 
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
-fn an_older_node_holds_short_leases_from_all_peers() {
-    for_seeds("an_older_node_holds_short_leases_from_all_peers", 0..1, |seed| {
-        let mut world = hosts(seed);
-        world.hosts[2].knows_long_leases = false;
-        grow(&mut world);
-        let mut long_counts = [0, 0];
-        for _ in 0..10 {
-            world.run(SECOND / 5);
-            assert_eq!(grant_count(&mut world, 2, Duration::ZERO), NODES - 1);
-            long_counts[0] += grant_count(&mut world, 0, LEASE);
-            long_counts[1] += grant_count(&mut world, 2, LEASE);
-        }
-        assert!(long_counts[0] > 0 && long_counts[1] == 0, "{long_counts:?}");
-    });
-}
-
 /// A voter restarts within its long grants, which it has forgotten, while a leader is cut off.
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]

@@ -1,6 +1,5 @@
 //! Links that fail beside another event, or that lose only large packets.
 
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
@@ -146,19 +145,16 @@ fn a_paused_or_overloaded_node_is_not_taken_for_a_bad_link() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn a_report_crosses_a_dead_link_unless_the_third_node_is_older() {
-    for (unknown_features, expected) in [(0, Some(1 << 30)), (RELEASE_0_5, None)] {
-        let mut world = World::with_replicas(0, &[1; 3], 3);
-        world.hosts[2].unknown_features = unknown_features;
-        start_all(&mut world, 3);
-        world.settle(60 * SECOND);
-        cut(&mut world, 0, 1);
-        world.run(6 * SECOND);
-        request(&mut world, 1, &["CONFIG SET maxmemory 1gb".into()]);
-        world.run(2 * SECOND);
-        assert_eq!(reported_limit(&mut world, 0, 1), expected);
-        assert_pipelines_and_transactions_work(&mut world, 0);
-    }
+fn a_report_crosses_a_dead_link() {
+    let mut world = World::with_replicas(0, &[1; 3], 3);
+    start_all(&mut world, 3);
+    world.settle(60 * SECOND);
+    cut(&mut world, 0, 1);
+    world.run(6 * SECOND);
+    request(&mut world, 1, &["CONFIG SET maxmemory 1gb".into()]);
+    world.run(2 * SECOND);
+    assert_eq!(reported_limit(&mut world, 0, 1), Some(1 << 30));
+    assert_pipelines_and_transactions_work(&mut world, 0);
 }
 
 #[test]

@@ -29,6 +29,7 @@ mod status;
 mod subscribers;
 mod team_stops;
 mod teams;
+mod upgrade;
 mod user_voters;
 mod workers;
 

@@ -220,45 +220,11 @@ fn an_outage_does_not_wait_for_a_retired_member() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn beside_an_older_release_an_outage_waits_for_a_retired_member() {
-    for_seeds("beside_an_older_release_an_outage_waits_for_a_retired_member", SEEDS, |seed| {
-        let kind = [Kind::Store, Kind::Cache][seed as usize % 2];
-        let world = &mut cluster(seed, kind, Persistence::Members, 3);
-        replace(world, 0, 3);
-        world.hosts[3].compatible_with = Some("0.6.0".parse().unwrap());
-        crash_and_restart(world, &[1, 2, 3]);
-        world.run(LONG);
-        assert_eq!(leased_by(world, &[1, 2, 3]), 0);
-        join(world, 0);
-        world.settle(LONG);
-    });
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
-fn no_member_retires_until_all_live_ones_are_upgraded() {
-    for_seeds("no_member_retires_until_all_live_ones_are_upgraded", SEEDS, |seed| {
-        let kind = [Kind::Store, Kind::Cache][seed as usize % 2];
-        let world = &mut cluster(seed, kind, Persistence::Members, 4);
-        world.hosts[4].compatible_with = Some("0.6.0".parse().unwrap());
-        join(world, 4);
-        world.settle(LONG);
-        world.kill(0);
-        world.run(LONG);
-        assert_eq!(retirement(world, 1, 0), None);
-        world.hosts[4].compatible_with = None;
-        crash_and_restart(world, &[4]);
-        await_retirement(world, &[1, 2, 3, 4], 0);
-    });
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
 fn an_upgrade_by_replacing_machines_retires_all_old_ones() {
     for_seeds("an_upgrade_by_replacing_machines_retires_all_old_ones", SEEDS, |seed| {
         let kind = [Kind::Store, Kind::Cache][seed as usize % 2];
         let world = &mut cluster(seed, kind, Persistence::Members, 2);
-        world.hosts[2].compatible_with = Some("0.6.0".parse().unwrap());
+        world.hosts[2].compatible_with = Some("0.7.0".parse().unwrap());
         (2..6).for_each(|host| join(world, host));
         world.settle(LONG);
         for host in 0..3 {

@@ -1,7 +1,6 @@
 //! What Redis Cluster clients learn while leaders are gathered.
 
 use piccolo_core::shard::ListenerKind;
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_sim::client::Expected;
 use piccolo_sim::for_seeds;
@@ -31,10 +30,9 @@ fn first_listed_slot(world: &mut World, id: &Value) -> Option<i64> {
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn cluster_clients_keep_knowing_the_nodes_that_lead_nothing() {
-    for_seeds("cluster_clients_keep_knowing_the_nodes_that_lead_nothing", 0..3, |seed| {
+    for_seeds("cluster_clients_keep_knowing_the_nodes_that_lead_nothing", 0..2, |seed| {
         let world = &mut World::with_replicas(seed, &[1 + seed as u16 % 2; 3], 3);
         world.allow_gathering();
-        world.hosts[2].unknown_features = if seed == 2 { RELEASE_0_6 } else { 0 };
         start_all(world, 3);
         world.settle(60 * SECOND);
         world.gather_leaders(0);

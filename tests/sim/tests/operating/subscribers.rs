@@ -1,6 +1,5 @@
 //! Which subscribers a crash disconnects, and how often.
 
-use piccolo_schema::features::RELEASE_0_7;
 use piccolo_sim::client::Expected;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
@@ -35,12 +34,11 @@ impl Listener {
 /// across slots to `channel`, where `#` stands for a number. Returns the most disconnects that a
 /// listener with each command has had at a healthy node.
 fn disconnects<const N: usize>(
-    (seed, unknown_features): (u64, u64),
+    seed: u64,
     channel: &str,
     commands: [&'static str; N],
 ) -> [usize; N] {
     let mut world = World::with_replicas(seed, &[1, 2, 1, 1], 3);
-    world.hosts[3].unknown_features = unknown_features;
     world.hosts.iter_mut().for_each(|host| host.event_classes = "KEA");
     world.checkers.allow_slow_replies = true;
     start_all(&mut world, 4);
@@ -80,10 +78,10 @@ fn a_crash_disconnects_only_the_subscribers_of_lost_messages_and_only_once() {
     for_seeds(name, 0..6, |seed| {
         let affected = ["SUBSCRIBE jobs", "PSUBSCRIBE j?bs", "SUBSCRIBE __keyevent@0__:set"];
         // The crash may come between two transactions, and then loses only keyspace events.
-        let counts = disconnects((seed, 0), "jobs", affected);
+        let counts = disconnects(seed, "jobs", affected);
         assert!(matches!(counts, [1, 1, 1] | [0, 0, 1]), "{counts:?}");
         let others = ["SUBSCRIBE jobs2", "PSUBSCRIBE chat*", "SSUBSCRIBE jobs"];
-        assert_eq!(disconnects((seed, 0), "jobs", others), [0; 3]);
+        assert_eq!(disconnects(seed, "jobs", others), [0; 3]);
     });
 }
 
@@ -93,15 +91,6 @@ fn long_channel_names_are_reported_by_their_prefix() {
     for_seeds("long_channel_names_are_reported_by_their_prefix", SEEDS, |seed| {
         let channel = format!("jobs:#:{}", "x".repeat(3000));
         let commands = ["PSUBSCRIBE jobs:*x", "PSUBSCRIBE chat:*", "SUBSCRIBE jobs"];
-        assert_eq!(disconnects((seed, 0), &channel, commands), [1, 0, 0]);
-    });
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
-fn subscribers_learn_of_lost_messages_beside_release_0_6() {
-    for_seeds("subscribers_learn_of_lost_messages_beside_release_0_6", SEEDS, |seed| {
-        let commands = ["SUBSCRIBE jobs", "SUBSCRIBE __keyevent@0__:set"];
-        assert!(!disconnects((seed, RELEASE_0_7), "jobs", commands).contains(&0));
+        assert_eq!(disconnects(seed, &channel, commands), [1, 0, 0]);
     });
 }

@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 
 use piccolo_ring::placement::Placement;
 use piccolo_ring::teams::Teams;
-use piccolo_schema::features::RELEASE_0_7;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 use piccolo_sim::reply::Value;
 
-use super::read_only::{call, call_until};
+use super::read_only::call_until;
 use super::*;
 
 const HOSTS: usize = 12;
@@ -263,22 +262,6 @@ fn a_retired_node_does_not_displace_its_replacement() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn an_older_node_may_enter_three_nodes_beside_a_retired_member() {
-    for_seeds("an_older_node_may_enter_three_nodes_beside_a_retired_member", SEEDS, |seed| {
-        let world = &mut hosts(seed, false);
-        start_with_teams(world, 4);
-        world.kill(2);
-        world.run(20 * SECOND);
-        settle(world);
-        world.kill(3);
-        world.hosts[3].unknown_features = RELEASE_0_7;
-        join(world, 3);
-        assert_eq!(teams(world), Teams::new());
-    });
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
 fn nodes_that_join_together_or_during_a_partition_complete_teams() {
     for_seeds("nodes_that_join_together_or_during_a_partition_complete_teams", 0..4, |seed| {
         let world = &mut hosts(seed, seed % 2 == 0);
@@ -325,56 +308,5 @@ fn teams_keep_apart_the_nodes_of_one_worker() {
         start_with_teams(world, 4);
         (4..6).for_each(|host| join(world, host));
         assert_eq!((team_sizes(world), owner_sets(world)), (vec![3; 2], 2));
-    });
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
-fn an_older_node_prevents_teams_but_cannot_undo_them() {
-    for_seeds("an_older_node_prevents_teams_but_cannot_undo_them", SEEDS, |seed| {
-        let world = &mut hosts(seed, false);
-        world.hosts[0].creates_teams = true;
-        for host in [2, 5] {
-            world.hosts[host].unknown_features = RELEASE_0_7;
-        }
-        start_all(world, 3);
-        assert_eq!(teams(world), Teams::new());
-        assert!(world.instance(0).node.teams_obstacle().is_some_and(|it| it.contains("node-2")));
-        let refusal = call(world, 0, "CONFIG SET placement teams");
-        assert!(matches!(refusal, Value::Error(it) if it.contains("would ignore teams")));
-
-        // With three nodes, teams would begin at its upgrade. With four, that would copy data.
-        let nodes = 3 + seed as usize % 2;
-        (3..nodes).for_each(|host| join(world, host));
-        settle(world);
-        world.kill(2);
-        world.hosts[2].unknown_features = 0;
-        join(world, 2);
-        assert_eq!(teams(world).is_empty(), nodes == 4);
-
-        set_placement(world, "teams");
-        (nodes..5).for_each(|host| join(world, host));
-        assert_eq!(team_sizes(world), [2, 3]);
-        join(world, 5);
-        world.run(5 * SECOND);
-        assert!(world.instance(0).node.members().all(|it| it.name != "node-5"));
-    });
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
-fn an_older_node_in_an_outage_does_not_undo_the_teams() {
-    for_seeds("an_older_node_in_an_outage_does_not_undo_the_teams", SEEDS, |seed| {
-        let world = &mut hosts(seed, true);
-        start_with_teams(world, 6);
-        let before = teams(world);
-        (0..6).for_each(|host| world.kill(host));
-        world.checkers.forget_leaders();
-        world.hosts[5].unknown_features = RELEASE_0_7;
-        (0..6).for_each(|host| world.start(host, &StartMode::Join((0..6).collect())));
-        world.run(20 * SECOND);
-        assert_eq!(*world.instance(0).node.target().placement.teams(), before);
-        let (grade, text) = status_at(world, 0);
-        assert!(grade > Grade::Ok && text.contains("cannot migrate to or from node-5"), "{text}");
     });
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::world::{World, start_all};
 
@@ -25,10 +24,10 @@ fn a_lost_worker_is_repaired_and_its_nodes_return_elsewhere() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn all_nodes_ignore_workers_beside_an_old_or_a_small_node() {
+fn all_nodes_ignore_workers_beside_a_small_node() {
     let mut world = cluster();
-    for (unknown, limit, expected) in [(RELEASE_0_5, 0, 2), (0, 1 << 20, 2), (0, 1 << 30, 3)] {
-        (world.hosts[2].unknown_features, world.hosts[2].memory.0) = (unknown, limit);
+    for (limit, expected) in [(1 << 20, 2), (1 << 30, 3)] {
+        world.hosts[2].memory.0 = limit;
         restart(&mut world, 2);
         assert_eq!(fewest_workers(&mut world), expected, "limit {limit}");
     }

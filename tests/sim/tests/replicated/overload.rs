@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use piccolo_core::node::Persistence;
-use piccolo_schema::features::RELEASE_0_5;
+use piccolo_core::simulation::Switches;
 use piccolo_schema::time::Moment;
 use piccolo_sim::client::Expected;
 use piccolo_sim::for_seeds;
@@ -60,12 +60,12 @@ impl Worker {
     }
 }
 
-fn cluster(seed: u64, unknown_features: u64) -> World {
+fn cluster(seed: u64, switches: Switches) -> World {
     let mut world = World::with_replicas(seed, &[1, 1, 1], 3);
     for host in 0..3 {
         world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);
     }
-    world.hosts[2].unknown_features = unknown_features;
+    world.hosts.iter_mut().for_each(|host| host.switches = switches);
     start_all(&mut world, 3);
     world.settle(60 * SECOND);
     world.checkers.allow_slow_replies = true;
@@ -97,8 +97,8 @@ fn run_load(world: &mut World, count: usize) -> [Outcomes; 2] {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn an_overloaded_key_keeps_its_rate_and_delays_no_other_key() {
     for_seeds("an_overloaded_key_keeps_its_rate_and_delays_no_other_key", 0..1, |seed| {
-        // With an older member, scripts join no batches.
-        let mut world = cluster(seed, RELEASE_0_5);
+        // In a batch, the scripts would not enter the lock queue.
+        let mut world = cluster(seed, Switches::NO_BATCHES);
         let [[few, _], [ordinary, _], [many, unrelated]] =
             [16, 60, 400].map(|count| run_load(&mut world, count));
         assert_eq!([few.refusals, ordinary.refusals, unrelated.refusals], [0; 3]);
@@ -111,7 +111,7 @@ fn an_overloaded_key_keeps_its_rate_and_delays_no_other_key() {
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn batches_take_more_scripts_than_the_lock_queue_and_delay_no_other_key() {
-    let mut world = cluster(0, 0);
+    let mut world = cluster(0, Switches::NONE);
     let [[few, _], [many, unrelated]] = [16, 400].map(|count| run_load(&mut world, count));
     assert_eq!([few.refusals, many.refusals, unrelated.refusals], [0; 3]);
     assert!(many.successes >= few.successes && many.wait_max < 2 * SECOND, "{many:?}, {few:?}");

@@ -10,9 +10,9 @@ mod slow_scripts;
 use std::time::Duration;
 
 use piccolo_core::simulation::NoOffers;
+use piccolo_core::simulation::Switches;
 use piccolo_core::stats::transactions::TransactionGauges;
 use piccolo_schema::locator::LocatorRequest;
-use piccolo_schema::release::Release;
 use piccolo_sim::client::Expected;
 use piccolo_sim::reply::Value;
 use piccolo_sim::world::World;
@@ -51,17 +51,17 @@ impl Cluster {
 
     /// A cluster with the network and the disks of the benchmark.
     fn deployed(nodes: usize, shards: u16) -> Self {
-        Self::deployed_as(nodes, shards, None)
+        Self::deployed_as(nodes, shards, Switches::NONE)
     }
 
-    /// The same with only the features of a release.
-    fn deployed_as(nodes: usize, shards: u16, release: Option<Release>) -> Self {
+    /// The same with some mechanisms turned off.
+    fn deployed_as(nodes: usize, shards: u16, switches: Switches) -> Self {
         let mut world = World::with_replicas(1, &vec![shards; nodes], 3);
         world.give_drives(Some(64 << 20));
         for host in 0..nodes {
             world.drive(host).work_micros = 10..=40;
             world.set_fsync_time(host, FSYNC_TIME);
-            world.hosts[host].compatible_with = release;
+            world.hosts[host].switches = switches;
             world.hosts[host].locator_request = Some(LocatorRequest::default());
         }
         world.form_cluster();

@@ -290,8 +290,8 @@ fn a_reserved_vote_is_not_used_again_after_a_crash_before_the_first_fsync() {
     let name = "a_reserved_vote_is_not_used_again_after_a_crash_before_the_first_fsync";
     for_seeds(name, 0..6, |seed| {
         let mut world = World::with_replicas(seed, &[1, 2, 1], 3);
-        // Only a cluster with an older member passes the votes of disks to successors.
-        world.hosts[0].knows_durable_voters = seed % 2 == 1;
+        // Only a node that has not stored its votes passes them to a successor.
+        world.hosts.iter_mut().for_each(|host| host.switches.no_stored_votes = seed % 2 == 0);
         let mut world = start_cluster(world, 3, true);
         let policies = [SyncPolicy::EverySecond, SyncPolicy::Never, SyncPolicy::Always];
         miss_a_successor_that_never_syncs(&mut world, policies[seed as usize % policies.len()]);

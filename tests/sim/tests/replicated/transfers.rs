@@ -6,7 +6,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_sim::reply::Value;
 use piccolo_sim::world::World;
 
@@ -30,9 +29,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn new(unknown_features: u64) -> Self {
+    fn new() -> Self {
         let mut world = World::with_replicas(1, &[1; 3], 3);
-        world.hosts[2].unknown_features = unknown_features;
         world.form_cluster();
         world.set_links((100, 100), 4 << 20);
         world.network.conditions.fragmentation = 0.0;
@@ -186,7 +184,7 @@ const LARGE_RESULTS: &[(&str, &str)] = &[
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_command_that_needs_little_of_large_keys_transfers_and_replicates_little() {
-    let mut cluster = Cluster::new(0);
+    let mut cluster = Cluster::new();
     cluster.fill_all(20_000);
     for form in FORMS {
         cluster.clients.rotate_left(1);
@@ -202,7 +200,7 @@ fn a_command_that_needs_little_of_large_keys_transfers_and_replicates_little() {
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn results_of_many_pages_equal_those_in_one_slot() {
-    let mut cluster = Cluster::new(0);
+    let mut cluster = Cluster::new();
     cluster.fill_all(40_000);
     for (source, command) in LARGE_RESULTS {
         cluster.reset_destination(source);
@@ -212,21 +210,8 @@ fn results_of_many_pages_equal_those_in_one_slot() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn with_an_older_member_whole_values_give_the_same_results() {
-    let mut cluster = Cluster::new(RELEASE_0_5);
-    cluster.fill_all(3000);
-    for form in FORMS {
-        for (source, command) in SMALL_RESULTS.iter().chain(LARGE_RESULTS) {
-            cluster.reset_destination(source);
-            cluster.compare(form, command);
-        }
-    }
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
 fn values_above_the_limit_of_one_message_are_combined_copied_and_renamed() {
-    let (mut cluster, padding) = (Cluster::new(0), "x".repeat(170_000));
+    let (mut cluster, padding) = (Cluster::new(), "x".repeat(170_000));
     for number in 1..=100 {
         cluster.prepare(&format!("GEOADD @z 1.{number} 2 {number}{padding}"));
     }
@@ -262,7 +247,7 @@ fn values_above_the_limit_of_one_message_are_combined_copied_and_renamed() {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_rename_in_pages_is_atomic_on_slow_links_and_when_a_node_crashes() {
     for victim in [None, Some(1), Some(2)] {
-        let mut cluster = Cluster::new(0);
+        let mut cluster = Cluster::new();
         cluster.fill("RPUSH @list", &format!("#{}", "x".repeat(999)), 0..6000);
         cluster.world.network.conditions.delay_micros = (60_000, 60_000);
         cluster.send("RENAME list d");

@@ -101,7 +101,7 @@ pub(super) const STRINGS: Family = Family {
     ],
 };
 
-/// JSON documents and Bloom filters, which need `RELEASE_0_5`.
+/// JSON documents and Bloom filters.
 pub(super) const MODULE_TYPES: Family = Family {
     types: "jf",
     setup: "JSON.SET @j0 $ {\"n\":%,\"a\":[]}; JSON.SET @j1 $ {\"n\":%,\"a\":[%,\"~\",%]}; \

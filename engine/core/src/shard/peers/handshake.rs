@@ -11,6 +11,7 @@ use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::PROTOCOL;
 use piccolo_schema::link::{Challenge, Hello, Item, Welcome};
+use piccolo_schema::release::Release;
 use piccolo_schema::{features, link};
 
 use super::link::{Direction, InboundLink, Link, OutboundLink, Path};
@@ -70,7 +71,7 @@ impl Handshake {
             shard: context.index,
             bulk: lane == Lane::Bulk,
             protocol: self.protocol_version_range,
-            features: self.features,
+            features: self.advertised_features(),
             nonce: self.nonce(context.me, context.index),
         }
     }
@@ -132,6 +133,7 @@ impl Handshake {
             return Err(format!("{WRONG_NODE_REFUSAL_PREFIX}{}, not {}", context.me, hello.to));
         }
         self.negotiate_version(hello.protocol)?;
+        self.check_release(hello.from, hello.features)?;
         if context.members.gone.contains(&hello.from) {
             return Err(format!("node {}{GONE_NODE_REFUSAL_SUFFIX}", hello.from));
         }
@@ -186,9 +188,11 @@ impl Handshake {
         out: &mut Vec<u8>,
     ) -> Result<(), String> {
         let protocol = self.negotiate_version(hello.protocol)?;
-        let features = self.features & !self.hidden_features.unwrap_or(0);
+        let features = self.advertised_features();
         write_padding(out);
-        if features::has(features & hello.features, features::RELEASE_0_6) {
+        if features::has(features & hello.features, features::RELEASE_0_6)
+            && !context.switches.no_link_clocks
+        {
             link.write_clock(context.now.moment, out);
         }
         link::write_welcome(&Welcome { from: hello.to, protocol, features }, out);
@@ -200,6 +204,7 @@ impl Handshake {
     /// a key and the peer has not proved that it has it too.
     fn on_welcome(&self, link: &mut OutboundLink, welcome: &Welcome) -> Result<(), String> {
         self.negotiate_version((welcome.protocol, welcome.protocol))?;
+        self.check_release(welcome.from, welcome.features)?;
         if self.keys.is_some() && !link.is_authenticated {
             return Err("the peer has no cluster key: give it --cluster-key".into());
         }
@@ -216,6 +221,22 @@ impl Handshake {
         text.extend(shard.to_le_bytes());
         text.extend(self.nonce_count.to_le_bytes());
         u128::from_le_bytes(keys.mac(NONCE_MAC_TAG, &text))
+    }
+
+    fn advertised_features(&self) -> u64 {
+        self.features & !self.hidden_features.unwrap_or(0)
+    }
+
+    /// Fails if the peer's release is too old. A simulated earlier release accepts every peer.
+    fn check_release(&self, peer: NodeId, features: u64) -> Result<(), String> {
+        if Release::is_too_old(features) && self.hidden_features.unwrap_or(0) == 0 {
+            let oldest = Release::OLDEST;
+            return Err(format!(
+                "node {peer} runs a release before {oldest}: stop it, or restart it with {oldest} \
+                 or later and without --compatible-with"
+            ));
+        }
+        Ok(())
     }
 
     /// The newest protocol version that both sides support.

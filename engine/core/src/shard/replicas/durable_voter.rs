@@ -30,6 +30,7 @@ impl<O: Observer> Replicas<O> {
             && !disk.wal.stores_votes()
             && disk.replay.is_none()
             && context.conditions.disks.allow_storing_votes()
+            && !context.switches.no_stored_votes
             // A node that is still joining may know only some of the members.
             && context.members.node(context.me).is_some_and(|me| me.state == State::Alive)
             && disk.wal.fault().is_none_or(|fault| fault == DiskFault::Full)

@@ -28,11 +28,11 @@ pub(super) fn request(cluster: &mut Cluster, key: &str, operation: Operation) ->
 #[test]
 #[ignore = "needs more time than `cargo test` has"]
 fn a_cut_at_any_step_of_a_transaction_has_all_of_it_or_nothing() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let mut outcomes = Vec::new();
         for rounds in 0..16 {
             let cluster = &mut cluster();
-            cluster.disable_feature(lacking);
+            cluster.set_switches(switches);
             assert_eq!(["k", "b"].map(|key| request(cluster, key, Read).pending), [0, 0]);
             let client = begin_increments(cluster, B, "b", rounds);
             assert!(
@@ -56,10 +56,10 @@ fn a_cut_at_any_step_of_a_transaction_has_all_of_it_or_nothing() {
 
 #[test]
 fn a_hold_waits_for_a_transaction_that_is_partly_applied() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let is_reported = (0..16).any(|rounds| {
             let cluster = &mut cluster();
-            cluster.disable_feature(lacking);
+            cluster.set_switches(switches);
             request(cluster, "b", Read);
             begin_increments(cluster, B, "b", rounds);
             cluster.pause(requests(B, A));
@@ -71,9 +71,9 @@ fn a_hold_waits_for_a_transaction_that_is_partly_applied() {
 
 #[test]
 fn a_hold_expires_which_fails_the_cut_and_so_does_the_capture() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let cluster = &mut cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         for operation in [Read, Hold, Cut] {
             request(cluster, "b", operation);
         }

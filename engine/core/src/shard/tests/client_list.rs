@@ -1,7 +1,6 @@
 //! CLIENT LIST and CLIENT KILL across nodes.
 
 use piccolo_gossip::State::Alive;
-use piccolo_schema::features::{CLIENT_LISTS, SUPPORTED};
 
 use super::cluster::{A, B, C, Cluster, Connection, replies};
 use super::messaging::{call, call_at, read};
@@ -57,13 +56,6 @@ fn a_lost_node_is_omitted_and_a_stalled_node_is_an_error() {
     cluster.remove_peer(A, C);
     cluster.run();
     assert_eq!(worker_count(&read(&mut cluster, client)), 2);
-}
-
-#[test]
-fn an_older_release_is_not_asked() {
-    let mut cluster = Cluster::with_paused(&[replies(C, A)]);
-    cluster.resume_with_features(replies(C, A), SUPPORTED & !CLIENT_LISTS);
-    assert_eq!(worker_count(&call_at(&mut with_workers(cluster).0, A, "CLIENT LIST")), 2);
 }
 
 #[test]

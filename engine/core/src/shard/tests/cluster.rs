@@ -17,6 +17,7 @@ use piccolo_schema::time::Now;
 
 use crate::shard::testing::{connect, single_shard};
 use crate::shard::{Action, ConnectionId, Control, Members, NodeView, PeerView, Shard, protocol};
+use crate::simulation::Switches;
 
 /// The node that leads the slot at first.
 pub(super) const A: NodeId = NodeId(1);
@@ -142,13 +143,8 @@ impl Cluster {
         self.shard(node).control(Control::Members(Arc::new(members)));
     }
 
-    /// Tells all nodes that some member lacks a feature.
-    pub(super) fn disable_feature(&mut self, feature: u64) {
-        for shard in &mut self.shards {
-            let mut members = Members::clone(&shard.env.context.members);
-            members.features &= !feature;
-            shard.control(Control::Members(Arc::new(members)));
-        }
+    pub(super) fn set_switches(&mut self, switches: Switches) {
+        self.shards.iter_mut().for_each(|shard| shard.env.context.switches = switches);
     }
 
     pub(super) fn pause_pops(&mut self, node: NodeId, paused: bool) {

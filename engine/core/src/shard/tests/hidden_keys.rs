@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use piccolo_ring::group::Cursor;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::NodeId;
 use piccolo_store::Tables;
 use piccolo_store::apply::apply;
@@ -196,32 +195,6 @@ fn other_commands_that_write_a_value_in_pages_do_not_buffer_it() {
 }
 
 #[test]
-fn with_an_older_member_the_pages_are_buffered() {
-    for fixture in [LIST, STRING] {
-        let mut cluster = filled(fixture);
-        cluster.disable_feature(RELEASE_0_6);
-        let (expected, client) =
-            (contents(&mut cluster, fixture, "a"), begin(&mut cluster, B, "RENAME a k"));
-        let reply =
-            await_replies(&mut cluster, client, |it| assert!(hidden_keys(it, A).is_empty()));
-        assert_eq!(reply, "+OK");
-        assert!(contents(&mut cluster, fixture, "k") == expected);
-    }
-}
-
-#[test]
-fn a_transfer_starts_again_if_an_older_member_joins() {
-    let mut cluster = filled(LIST);
-    let (expected, client) =
-        (contents(&mut cluster, LIST, "a"), begin(&mut cluster, B, "COPY a k"));
-    run_until_page_is_replicated(&mut cluster);
-    cluster.disable_feature(RELEASE_0_6);
-    assert_eq!(await_replies(&mut cluster, client, |_| {}), ":1");
-    assert!(contents(&mut cluster, LIST, "k") == expected);
-    assert_nothing_is_left(&mut cluster);
-}
-
-#[test]
 fn later_commands_of_the_transaction_see_and_edit_the_value() {
     let mut cluster = filled(LIST);
     let script = "EVAL return(redis.call('LLEN','{k}2')) 1 {k}2";
@@ -279,10 +252,10 @@ fn only_a_short_difference_is_replicated_as_such() {
 
 /// Calls `fault` after each number of rounds of a rename at `C`.
 fn with_a_fault_at_every_step(fault: impl Fn(&mut Cluster)) {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         for rounds in 1.. {
             let mut cluster = filled(STRING);
-            cluster.disable_feature(lacking);
+            cluster.set_switches(switches);
             let expected = contents(&mut cluster, STRING, "a");
             run(&mut cluster, "SET k old");
             let client = begin(&mut cluster, C, "RENAME a k");

@@ -1,13 +1,9 @@
 //! INFO counts the keys of all nodes.
 
-use std::sync::Arc;
 use std::time::Duration;
-
-use piccolo_schema::features::{KEY_COUNTS, SUPPORTED};
 
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use crate::shard::runtime::forwarding::SHARD_QUERY_TIMEOUT;
-use crate::shard::{Control, Members};
 
 /// The slot of `k` has two keys in database 0 and one in database 3. Returns a client of `C`,
 /// which holds no replica.
@@ -63,15 +59,6 @@ fn a_leader_that_does_not_answer_delays_info_by_a_second_and_is_reported() {
         cluster.retry();
     }
     assert_eq!(lines(&cluster.finish(client)), ["piccolo_uncounted_slots:16384"]);
-}
-
-#[test]
-fn older_nodes_are_not_queried() {
-    let (mut cluster, client) = with_keys();
-    let peers = cluster.shard(C).env.context.members.peers.clone();
-    let members = Members { peers, features: SUPPORTED & !KEY_COUNTS, ..Members::default() };
-    cluster.shard(C).control(Control::Members(Arc::new(members)));
-    assert_eq!(keyspace(&mut cluster, client), ["piccolo_uncounted_slots:16384"]);
 }
 
 #[test]

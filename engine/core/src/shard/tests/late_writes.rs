@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use piccolo_ring::group::Group;
-use piccolo_schema::features::RELEASE_0_6;
 
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use super::messaging::{call, call_at, read};
@@ -98,14 +97,11 @@ fn a_write_of_an_earlier_term_is_sent_again_in_order() {
 }
 
 #[test]
-fn a_write_that_cannot_be_canceled_times_out_unless_a_member_is_too_old() {
-    for (lacking, seconds) in [(0, 5), (RELEASE_0_6, 0)] {
-        let mut cluster = Cluster::new();
-        cluster.disable_feature(lacking);
-        let client = send_delayed_write(&mut cluster);
-        cluster.close_link(C, A);
-        assert_eq!(await_unknown(&mut cluster, client).as_secs(), seconds);
-    }
+fn a_write_that_cannot_be_canceled_times_out() {
+    let mut cluster = Cluster::new();
+    let client = send_delayed_write(&mut cluster);
+    cluster.close_link(C, A);
+    assert_eq!(await_unknown(&mut cluster, client).as_secs(), 5);
 }
 
 #[test]

@@ -51,6 +51,7 @@ fn a_message_for_a_leader_is_refused_as_a_direct_request() {
     assert_eq!(answers.try_recv(), Ok(Err(Cause::Refused(Reason::Malformed))));
 }
 
+/// No request needs a feature that 0.7.0 lacks yet, so another bit stands for one.
 #[test]
 fn a_request_is_not_sent_to_a_node_that_cannot_read_it() {
     let mut cluster = Cluster::with_paused(&[replies(A, C)]);

@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use piccolo_ring::group::{Lane, Step};
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::kv::{self, Answer, GetKind, Hello, Item, Op, PREFACE, PROTOCOL, Request};
@@ -37,12 +36,12 @@ fn assert_replies(cluster: &mut Cluster, client: Connection, expected: &[&str]) 
     assert_eq!(received.lines().collect::<Vec<_>>(), expected);
 }
 
-/// The writes from `C` to `A` name no term, like reads and like the writes of release 0.5.0.
+/// The writes from `C` to `A` name no term, like reads.
 /// Otherwise `A` would redirect them after any election, whatever the mechanism under test does.
 fn cluster_with_writes_for_any_term() -> Cluster {
     let pipes = [requests(C, A), requests(C, A).bulk()];
     let mut cluster = Cluster::with_paused(&pipes);
-    cluster.shard(A).env.peers.handshake.hidden_features = Some(RELEASE_0_6);
+    cluster.shard(A).env.context.switches.no_link_clocks = true;
     for pipe in pipes {
         cluster.resume(pipe);
     }

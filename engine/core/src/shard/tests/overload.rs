@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use piccolo_schema::features::TRANSACTION_BATCHES;
-
 use super::cluster::{A, B, C, Cluster, Connection, replies};
 use super::messaging::{call_at, read, submit};
 use super::transactions::cluster;
+use crate::simulation::Switches;
 
 /// With this time for a message, a script holds its locks for 8 ms.
 const SLOW: Duration = Duration::from_millis(2);
@@ -15,7 +14,7 @@ const FAST: Duration = Duration::from_micros(20);
 /// Has each of `count` new clients of `C` increment `k`, and a key of its own in another slot.
 fn start_scripts(cluster: &mut Cluster, count: usize) -> Vec<Connection> {
     // In a batch, they would not enter the lock queue.
-    cluster.disable_feature(TRANSACTION_BATCHES);
+    cluster.set_switches(Switches::NO_BATCHES);
     let script = "return{redis.call('incr',KEYS[1]),redis.call('incr',KEYS[2])}";
     let start = |number| {
         let client = cluster.client(C);

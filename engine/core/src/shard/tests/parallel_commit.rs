@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use piccolo_gossip::State::Alive;
-use piccolo_schema::features::PARALLEL_COMMIT;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_wal::cluster_backup::message::Operation::{Cut, Hold, Read, Release};
@@ -16,6 +15,7 @@ use super::backup;
 use super::cluster::{A, B, C, Cluster, Connection, Pipe, replies, requests};
 use super::messaging::{call, call_at, read, submit};
 use crate::shard::replicas::system_keys::{for_each_system_entry, is_transaction_key};
+use crate::simulation::Switches;
 
 const ALL: &[NodeId] = &[A, B, C];
 const INCREMENTS: &[&str] = &["INCR b", "INCR c"];
@@ -360,9 +360,9 @@ fn commit_serially(cluster: &mut Cluster, lines: &[&str]) -> String {
 }
 
 #[test]
-fn a_commit_is_serial_while_a_member_lacks_the_feature() {
+fn a_serial_commit_waits_for_the_intent_and_then_for_the_decision() {
     let cluster = &mut everysec();
-    cluster.disable_feature(PARALLEL_COMMIT);
+    cluster.set_switches(Switches::NO_PARALLEL_COMMIT);
     assert_eq!(commit_serially(cluster, INCREMENTS), COMMITTED);
     assert_eq!(outcome(cluster), BOTH_ONCE);
 }
@@ -371,7 +371,7 @@ fn a_commit_is_serial_while_a_member_lacks_the_feature() {
 #[test]
 fn a_decision_stays_until_the_applied_intents_are_durable() {
     let cluster = &mut everysec();
-    cluster.disable_feature(PARALLEL_COMMIT);
+    cluster.set_switches(Switches::NO_PARALLEL_COMMIT);
     assert_eq!(commit_serially(cluster, INCREMENTS), COMMITTED);
     wait(cluster, UNTIL_REQUESTS_TIME_OUT, &[C]);
     assert_eq!(stored(cluster, C), "decision");

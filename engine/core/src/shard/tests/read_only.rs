@@ -1,11 +1,8 @@
 //! The setting `read-only`, and the query that confirms it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use piccolo_gossip::State::{Alive, Dead};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_6, RELEASE_0_7, SUPPORTED};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::shard_message::ShardMessage;
@@ -19,7 +16,7 @@ use crate::shard::context::settings::PipelineOrder;
 use crate::shard::features::read_only::{check, marked_slots};
 use crate::shard::protocol::encode_command;
 use crate::shard::testing::{connect, exchange, pair};
-use crate::shard::{ConnectionId, Control, Members, PeerView, Shard};
+use crate::shard::{ConnectionId, Shard};
 use crate::users::ReadOnlySetting;
 
 const ON: ReadOnlySetting = ReadOnlySetting { changed_at_millis: 7, is_on: true };
@@ -305,17 +302,6 @@ fn the_query_waits_until_a_popped_element_is_delivered_or_put_back() {
 }
 
 #[test]
-fn the_setting_and_the_query_are_refused_beside_an_old_member() {
-    let node = &mut Node::new();
-    let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
-    let members = Members { peers, features: SUPPORTED & !RELEASE_0_6, ..Members::default() };
-    node.shards[0].control(Control::Members(Arc::new(members)));
-    node.wait(100);
-    assert!(node.call("CONFIG SET read-only yes").contains("upgrade every member"));
-    assert!(node.call(QUERY).starts_with("-ERR"));
-}
-
-#[test]
 fn a_backup_does_not_have_the_setting() {
     let node = &mut Node::new();
     node.set("yes");
@@ -432,20 +418,6 @@ fn an_absent_member_is_not_awaited_for_a_slot_that_has_its_marker() {
     assert!(is_pop_holder(cluster));
     mark(cluster, A);
     assert!(!is_pop_holder(cluster));
-}
-
-#[test]
-fn beside_a_member_of_release_0_6_no_shard_is_ready_while_any_member_is_absent() {
-    let cluster = &mut Cluster::new();
-    let is_ready = |it: &mut Cluster| check_without(it, &[]) != ShardMessage::MarkedSlots(None);
-    adopt(cluster, A, ON);
-    cluster.set_states(A, [Alive, Alive, Dead]);
-    cluster.close_link(A, C);
-    assert!(is_ready(cluster));
-    cluster.disable_feature(RELEASE_0_7);
-    assert!(!is_ready(cluster));
-    cluster.begin_shutdown(C);
-    assert!(is_ready(cluster));
 }
 
 #[test]

@@ -6,7 +6,6 @@ use std::time::Duration;
 use piccolo_admin_api::settings::Switch;
 use piccolo_gossip::State::Alive;
 use piccolo_ring::group::Step;
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 
@@ -224,15 +223,4 @@ fn a_holder_stalls_if_it_returns_a_permit_later_than_usual() {
         assert!(finish(&mut cluster, bidder).starts_with(':') && gets_permit(&mut cluster));
         assert_eq!(cluster.shard(A).env.context.counters.permit_stall_micros > 0, is_stall);
     }
-}
-
-#[test]
-fn a_follower_takes_no_permit_from_release_0_5() {
-    let mut cluster = cluster();
-    cluster.disable_feature(RELEASE_0_6);
-    cluster.shard(B).slots.end_read_lease_for(slot());
-    cluster.wait(Duration::from_millis(300));
-    assert!(!gets_permit(&mut cluster));
-    cluster.shard(B).env.context.conditions.upgraded_nodes.push(A);
-    assert!(gets_permit(&mut cluster));
 }

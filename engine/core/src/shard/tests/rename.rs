@@ -1,13 +1,9 @@
 //! What followers are sent when a large value is renamed.
 
-use std::sync::Arc;
-
 use piccolo_ring::group::{ANY_RING, Cursor, Step};
-use piccolo_schema::features::{RELEASE_0_6, RENAMES, SUPPORTED};
 use piccolo_schema::ids::NodeId;
 
-use super::cluster::{A, B, C, Cluster, Connection, replies, requests, slot};
-use crate::shard::{Control, Members};
+use super::cluster::{A, B, C, Cluster, Connection, slot};
 use crate::stats::counters::Proto;
 
 const MEMBERS: usize = 300;
@@ -53,48 +49,6 @@ fn a_follower_is_sent_the_keys_and_not_the_value() {
         assert!(sent_for(&mut cluster, client, commands) < 1000, "{commands}");
         assert!(is_equal(&mut cluster, B), "{commands}");
         assert!([A, B].iter().all(|node| cluster.shard(*node).probe().is_tally_correct()));
-    }
-}
-
-#[test]
-fn the_value_is_sent_while_a_member_lacks_the_feature() {
-    let mut cluster = Cluster::new();
-    let client = cluster.client(A);
-    fill(&mut cluster, client, "{k}a");
-    let members = Members::clone(&cluster.shard(A).env.context.members);
-    let members = Members { features: SUPPORTED & !RENAMES, ..members };
-    cluster.shard(A).control(Control::Members(Arc::new(members)));
-    assert!(sent_for(&mut cluster, client, "RENAME {k}a {k}b") > SET_BYTES);
-    assert!(is_equal(&mut cluster, B));
-}
-
-/// The feature check ignores a member that seems dead, and the backlog outlives that check.
-#[test]
-fn a_follower_without_the_feature_gets_a_snapshot_and_no_new_record_from_the_backlog() {
-    let commands = [
-        (RENAMES, "RENAME {k}a {k}b"),
-        (RENAMES, "HSETEX {k}h EX 100 FIELDS 1 f v"),
-        (RELEASE_0_6, "ZADD {k}z 1 a 2 b 3 c 4 d; ZPOPMIN {k}z 3"),
-    ];
-    let cases = commands.map(|(feature, it)| [(SUPPORTED, it), (SUPPORTED & !feature, it)]);
-    for (features, command) in cases.concat() {
-        let mut cluster = Cluster::with_paused(&[replies(C, A)]);
-        cluster.resume_with_features(replies(C, A), features);
-        cluster.add_learner(C, 2);
-        let client = cluster.client(A);
-        fill(&mut cluster, client, "{k}a");
-        let before = cluster.group(C).last();
-        // Until the follower answers, its changes only go into the backlog.
-        cluster.pause(requests(C, A));
-        cluster.act(A, |group, _, out| group.link_renewed(C, out));
-        sent_for(&mut cluster, client, command);
-        cluster.pause(requests(A, C).bulk());
-        cluster.resume(requests(C, A));
-        let snapshots = cluster.group(A).followers_needing_snapshot().count()
-            + cluster.group(A).snapshots().count();
-        let is_old = features != SUPPORTED;
-        assert_eq!((snapshots == 1, cluster.group(C).last() == before), (is_old, is_old));
-        assert_eq!(is_equal(&mut cluster, C), !is_old);
     }
 }
 

@@ -1,9 +1,8 @@
 //! What three nodes tell Sentinel clients.
 
 use piccolo_gossip::State::{self, Alive, Dead, Joining, Leaving};
-use piccolo_schema::features::{ANNOUNCEMENTS, SUPPORTED};
 
-use super::cluster::{A, B, C, Cluster, replies, requests};
+use super::cluster::{A, B, C, Cluster, requests};
 use super::messaging::call_at;
 use crate::shard::context::TICK_INTERVAL;
 use crate::shard::testing::send_line;
@@ -104,24 +103,6 @@ fn a_node_that_has_missed_the_successor_does_not_replace_it() {
     set_views(&mut cluster, [leaving, leaving, [Leaving, Joining, Alive]]);
     cluster.resume(requests(B, C));
     assert_eq!(masters(&mut cluster), [2; 3]);
-}
-
-#[test]
-fn an_older_release_gets_no_announcement_and_delays_no_choice() {
-    let pipes = [replies(C, A), replies(C, B)];
-    let mut cluster = Cluster::with_paused(&pipes);
-    for pipe in pipes {
-        cluster.resume_with_features(pipe, SUPPORTED & !ANNOUNCEMENTS);
-    }
-    for node in [A, B] {
-        cluster.set_states(node, [Alive; 3]);
-    }
-    pass(&mut cluster, 200);
-    assert_eq!(masters(&mut cluster), [1, 1, 0]);
-    cluster.set_states(B, [Dead, Alive, Alive]);
-    pass(&mut cluster, 1300);
-    cluster.set_states(C, [Alive; 3]);
-    assert_eq!(masters(&mut cluster), [2, 2, 0]);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use piccolo_ring::group::Step;
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::time::Now;
@@ -13,6 +12,7 @@ use super::cluster::{A, B, C, Cluster, Connection, KEY, replies, requests, slot}
 use crate::lease_grants::{LEASE, PeerLeases};
 use crate::shard::protocol::encode_command;
 use crate::shard::testing::{connect, exchange, pair};
+use crate::simulation::Switches;
 
 /// Querying every slot takes more than 64 round trips between the shards.
 #[test]
@@ -127,18 +127,18 @@ fn reads_of_all_keys_ask_at_most_one_slot_in_a_script_or_in_multi() {
 }
 
 #[test]
-fn a_script_sees_its_own_writes_with_few_steps_even_beside_an_older_member() {
+fn a_script_sees_its_own_writes_with_few_steps_even_without_guesses() {
     let (mut cluster, client) = cluster_of_all_slots();
     let script = "redis.call('RENAME', 'a', 'b') redis.call('DEL', 'c') \
         return redis.call(unpack(ARGV))";
-    for lacking in [0, RELEASE_0_6] {
-        cluster.disable_feature(lacking);
+    for switches in [Switches::NONE, Switches::NO_GUESSES] {
+        cluster.set_switches(switches);
         for (read, expected) in READS.into_iter().zip([":1", "*1 $1 b", "*2 $1 0 *1 $1 b", "$1 b"])
         {
             call(&mut cluster, client, &["MSET", "a", "1", "c", "1"]);
             let (reply, count) =
                 call(&mut cluster, client, &[&["EVAL", script, "0"], read].concat());
-            assert!(reply == expected && count <= 6, "{read:?}, {lacking}: {reply}, {count}");
+            assert!(reply == expected && count <= 6, "{read:?}, {switches:?}: {reply}, {count}");
             call(&mut cluster, client, &["DEL", "b"]);
         }
     }

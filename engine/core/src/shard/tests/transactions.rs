@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{PARALLEL_COMMIT, TRANSACTION_BATCHES};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_wal::message::DiskStatus;
@@ -12,13 +11,14 @@ use piccolo_wal::{DiskSettings, SyncPolicy};
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use super::messaging::{call, call_at, read, submit};
 use crate::shard::features::transactions::leader::locks::Locks;
+use crate::simulation::Switches;
 
 /// More rounds than any transaction here takes.
 const ROUNDS: usize = 24;
 const TICK: Duration = Duration::from_millis(50);
 
 /// The features to disable for the parallel commit, and for the serial one.
-pub(super) const BOTH_COMMITS: [u64; 2] = [0, PARALLEL_COMMIT];
+pub(super) const BOTH_COMMITS: [Switches; 2] = [Switches::NONE, Switches::NO_PARALLEL_COMMIT];
 
 /// Keys whose slots are below and above that of `k`, so that `k` is once prepared and once decides.
 const OTHER_KEYS: [&str; 2] = ["b", "a"];
@@ -40,11 +40,11 @@ pub(super) fn cluster() -> Cluster {
 /// A cluster for each kind of commit, each other key, and each number of rounds.
 fn cases() -> impl Iterator<Item = (Cluster, &'static str, usize)> {
     let kinds = BOTH_COMMITS.into_iter().flat_map(|it| OTHER_KEYS.map(|other| (it, other)));
-    kinds.flat_map(|(lacking, other)| {
+    kinds.flat_map(|(switches, other)| {
         (0..ROUNDS).map(move |rounds| {
-            println!("without features {lacking:#x}, {other}, {rounds} rounds");
+            println!("{switches:?}, {other}, {rounds} rounds");
             let mut cluster = cluster();
-            cluster.disable_feature(lacking);
+            cluster.set_switches(switches);
             (cluster, other, rounds)
         })
     })
@@ -172,9 +172,9 @@ fn a_transaction_is_atomic_if_its_coordinator_pauses_briefly_at_any_step() {
 
 #[test]
 fn a_transaction_commits_if_its_intent_takes_longer_than_locks_and_requests_last() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let mut cluster = cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         let client = cluster.client(C);
         for line in ["MULTI", "INCR b", "INCR k"] {
             call(&mut cluster, client, line);
@@ -199,9 +199,9 @@ fn a_transaction_commits_if_its_intent_takes_longer_than_locks_and_requests_last
 
 #[test]
 fn a_transaction_waits_for_the_fsync_of_a_follower_and_a_plain_write_does_not() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let mut cluster = cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         let disk = DiskSettings { path: "d".into(), sync: SyncPolicy::EverySecond };
         cluster.shard(B).enable_wal(&disk, ClusterId(7), 64 << 20);
         cluster.shard(B).slots.feed.disk.as_mut().unwrap().replay = None;
@@ -223,9 +223,9 @@ fn a_transaction_waits_for_the_fsync_of_a_follower_and_a_plain_write_does_not() 
 
 #[test]
 fn a_late_copy_of_a_step_does_not_let_an_aborted_attempt_commit() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let mut cluster = cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         cluster.pause(requests(B, C));
         let client = begin_increments(&mut cluster, B, "b", ROUNDS);
         cluster.pause(replies(A, B));
@@ -318,7 +318,7 @@ fn a_locked_key_does_not_expire_under_its_transaction() {
 #[test]
 fn the_waiting_transactions_of_a_node_that_has_left_lock_nothing() {
     let mut cluster = cluster();
-    cluster.disable_feature(TRANSACTION_BATCHES);
+    cluster.set_switches(Switches::NO_BATCHES);
     cluster.pause(replies(C, A));
     begin_increments(&mut cluster, A, "a", ROUNDS);
     for _ in 0..5 {
@@ -333,9 +333,9 @@ fn the_waiting_transactions_of_a_node_that_has_left_lock_nothing() {
 
 #[test]
 fn a_command_on_a_key_that_stays_locked_gets_busy_and_changes_nothing() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let mut cluster = cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         let client = begin_increments(&mut cluster, B, "b", 0);
         let has_intent = |cluster: &mut Cluster| {
             let locks = cluster.shard(A).slots.local_slots.iter().filter_map(Locks::of);
@@ -356,7 +356,7 @@ fn a_command_on_a_key_that_stays_locked_gets_busy_and_changes_nothing() {
         }
         (0..20).for_each(|_| cluster.wait(TICK));
         // A parallel commit is canceled when its `Stage` times out.
-        let (error, values) = if lacking == 0 {
+        let (error, values) = if switches == Switches::NONE {
             ("-CLUSTERDOWN", "*2 $-1 $-1")
         } else {
             ("-UNKNOWN", "*2 $1 1 $1 1")

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use piccolo_ring::group::Group;
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::shard_message::WatchedKeys;
 
 use super::cluster::{A, B, C, Cluster, slot};
@@ -29,7 +28,6 @@ fn commits(steps: &str) -> bool {
                 cluster.advance_wall_clock(Duration::from_secs(2));
                 cluster.retry();
             }
-            "old member" => cluster.disable_feature(RELEASE_0_6),
             "delay records" => {
                 let (era, last) = (cluster.group(leader).era(), cluster.group(leader).last());
                 let table = &mut cluster.shard(leader).slots.local_slots[index].table;
@@ -84,7 +82,6 @@ fn a_watch_misses_no_write_around_a_change_of_the_leader() {
         "WATCH; failover; SET k 1; DEL k; transfer; transfer",
         "WATCH; transfer; failover; SET k 1; DEL k; failover",
         "WATCH; delay records; transfer; SET k 1; DEL k; deliver records",
-        "old member; WATCH; transfer; SET k 1; DEL k; transfer",
     ] {
         assert!(!commits(steps), "{steps}");
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use piccolo_core::simulation::Path;
-use piccolo_schema::release::Release;
+use piccolo_core::simulation::Switches;
 use piccolo_sim::reply::Value;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
@@ -99,7 +99,7 @@ impl Cluster {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn guessing_costs_at_most_a_small_multiple_of_waiting() {
     let mut clusters =
-        [None, "0.5.0".parse::<Release>().ok()].map(|it| Cluster::deployed_as(NODES, 1, it));
+        [Switches::NONE, Switches::NO_GUESSES].map(|it| Cluster::deployed_as(NODES, 1, it));
     let clients = clusters.each_mut().map(|it| it.connect(NODES));
     let (mut ratios, is_full) = (Vec::new(), std::env::var_os("PICCOLO_FULL").is_some());
     for number in 0..if is_full { 300 } else { 100 } {

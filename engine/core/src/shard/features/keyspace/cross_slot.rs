@@ -50,14 +50,10 @@ async fn pop_from_first_key(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use piccolo_schema::features::{SUPPORTED, TRANSACTIONS};
-    use piccolo_schema::ids::NodeId;
     use piccolo_schema::time::Now;
 
+    use crate::shard::Shard;
     use crate::shard::testing::{connect, exchange, pair, send_line};
-    use crate::shard::{Control, Members, PeerView, Shard};
 
     /// The replies that a new client of shard `at` gets to `line`. `k1` is in a slot of the first
     /// shard, `k` in a slot of the second.
@@ -92,16 +88,6 @@ mod tests {
         let mut shards = pair(Now::default());
         store_and_pop_without_client(&mut shards);
         assert_eq!(round_trip(&mut shards, 0, "EXISTS {k1}d\r\nRPUSH k1 job"), ":1\r\n:1\r\n");
-    }
-
-    #[test]
-    fn with_an_old_member_and_without_its_client_no_further_key_is_popped() {
-        let mut shards = pair(Now::default());
-        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
-        let members = Members { peers, features: SUPPORTED & !TRANSACTIONS, ..Members::default() };
-        shards[0].control(Control::Members(Arc::new(members)));
-        store_and_pop_without_client(&mut shards);
-        assert_eq!(round_trip(&mut shards, 0, "EXISTS {k1}d k1"), ":2\r\n");
     }
 
     /// Each client disconnects while its command waits for the second shard.

@@ -129,6 +129,7 @@ pub(super) fn can_add(
     };
     !context.members.peers.is_empty()
         && context.members.supports(TRANSACTION_BATCHES)
+        && !context.switches.no_batches
         && are_available(context, session.listener_kind)
         && !context.is_full()
         && session.pushes.is_none()

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use piccolo_command::script::gauges::ScriptKind;
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::key_slot::slot_of;
 
 use super::{begin, cluster, gauges, results, round_trips, run, send, settle, wait_millis};
 use crate::shard::features::transactions::coordinator::submit::HOT_TIME;
 use crate::shard::tests::cluster::{A, B, C, Cluster, Connection, replies, requests};
+use crate::simulation::Switches;
 
 const TEN_CALLS: &str = "EVAL for\ti=1,10\tdo\tredis.call('INCR',KEYS[1+i%2])end\treturn(1) 2 a b";
 /// Waits for a slot without a leader.
@@ -39,9 +39,9 @@ fn make_round_trips(cluster: &mut Cluster, count: usize) {
 #[test]
 fn the_calls_of_a_forwarded_script_take_no_round_trips() {
     assert!(round_trips(&mut cluster(), &[B], |_| TEN_CALLS.into()) <= 4.0);
-    let mut mixed = cluster();
-    mixed.disable_feature(RELEASE_0_5 | RELEASE_0_6);
-    assert!(round_trips(&mut mixed, &[B], |_| TEN_CALLS.into()) >= 10.0);
+    let mut control = cluster();
+    control.set_switches(Switches { no_guesses: true, ..Switches::NO_BATCHES });
+    assert!(round_trips(&mut control, &[B], |_| TEN_CALLS.into()) >= 10.0);
 }
 
 #[test]

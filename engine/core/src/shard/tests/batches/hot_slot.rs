@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use piccolo_command::pubsub::directory;
-use piccolo_schema::features::{PARALLEL_COMMIT, RELEASE_0_6, TRANSACTION_BATCHES};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::time::Now;
 
@@ -16,6 +15,7 @@ use crate::shard::features::transactions::coordinator::submit::HOT_TIME;
 use crate::shard::testing::{connect, exchange, lookups, pair};
 use crate::shard::tests::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use crate::shard::tests::transactions::BOTH_COMMITS;
+use crate::simulation::Switches;
 
 /// Has `C` submit its transactions on `k`. Those of one turn arrive together.
 pub(super) fn mark_hot(cluster: &mut Cluster) {
@@ -62,10 +62,10 @@ fn sixteen_clients_on_hot_keys_take_a_few_round_trips() {
     assert!(round_trips(&mut cluster(), nodes, one_hot) <= 8.0);
     let four_queues = |at: usize| format!("<INCR {}; INCR k>", ["a", "b", "c", "d"][at % 4]);
     assert!(round_trips(&mut cluster(), nodes, four_queues) <= 8.0);
-    let mut mixed = cluster();
-    mixed.disable_feature(TRANSACTION_BATCHES);
-    assert!(round_trips(&mut mixed, nodes, two_hot) > 40.0);
-    assert_eq!(counts(&mut mixed), (0, 0));
+    let mut control = cluster();
+    control.set_switches(Switches::NO_BATCHES);
+    assert!(round_trips(&mut control, nodes, two_hot) > 40.0);
+    assert_eq!(counts(&mut control), (0, 0));
 }
 
 #[test]
@@ -172,10 +172,10 @@ fn a_member_that_needs_memory_on_a_full_node_fails_alone() {
 
 #[test]
 fn a_member_whose_slot_has_no_leader_fails_alone() {
-    // A round of guesses has a time limit of its own, and an older member prevents guesses.
-    for lacking in [0, RELEASE_0_6] {
+    // A round of guesses has a time limit of its own.
+    for switches in [Switches::NONE, Switches::NO_GUESSES] {
         let mut cluster = cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         let [unserved, other] = submit_all(&mut cluster, ["<INCR k; INCR x>", "<INCR k; INCR a>"]);
         wait_millis(&mut cluster, 1500);
         assert_eq!(results(&mut cluster, other), "*2 :1 :1");
@@ -253,9 +253,9 @@ fn a_submission_whose_answer_is_lost_is_not_repeated() {
 
 #[test]
 fn a_batch_with_an_unknown_outcome_is_not_repeated() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let mut cluster = cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         let clients = stall_commit(&mut cluster);
         cluster.pause(replies(C, A));
         cluster.resume(requests(A, C));
@@ -305,9 +305,9 @@ fn a_late_member_does_not_see_a_key_that_has_expired_before_it_began() {
 
 #[test]
 fn an_expired_member_is_returned_to_its_sender() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let mut cluster = cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         let [first, second] = stall_commit(&mut cluster);
         let [client] = submit_all(&mut cluster, ["<INCR k; INCR d>"]);
         wait_millis(&mut cluster, 2600);
@@ -317,7 +317,7 @@ fn an_expired_member_is_returned_to_its_sender() {
         wait_millis(&mut cluster, 50);
         let mut replies = [first, second, client].map(|it| results(&mut cluster, it));
         assert!(replies[2].ends_with(" :1"), "{replies:?}");
-        if lacking == 0 {
+        if switches == Switches::NONE {
             // The batch was canceled when its `Stage` timed out, so all three have run alone.
             replies.sort();
         }
@@ -329,7 +329,7 @@ fn an_expired_member_is_returned_to_its_sender() {
 fn a_batch_whose_commands_were_slow_has_time_for_its_votes() {
     let mut cluster = cluster();
     // A round of guesses would extend the batch's time.
-    cluster.disable_feature(RELEASE_0_6);
+    cluster.set_switches(Switches::NO_GUESSES);
     cluster.pause(replies(B, A));
     let clients = submit_all(&mut cluster, ["<INCR k; INCR b; INCR d>"; 2]);
     wait_millis(&mut cluster, 900);
@@ -364,7 +364,7 @@ fn a_batch_is_not_staged_after_a_member_has_timed_out() {
 #[test]
 fn a_batch_does_not_commit_after_a_member_has_timed_out() {
     let mut cluster = cluster();
-    cluster.disable_feature(PARALLEL_COMMIT);
+    cluster.set_switches(Switches::NO_PARALLEL_COMMIT);
     cluster.shard(C).clients.forwarder.set_leader_wait(Duration::from_secs(1));
     // The vote of `k` waits for its follower, and then `Commit` for a link to the leader of `b`.
     cluster.pause(requests(A, B));

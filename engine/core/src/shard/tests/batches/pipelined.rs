@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use piccolo_schema::features::TRANSACTION_BATCHES;
 use piccolo_schema::key_slot::slot_of;
 
 use super::{
@@ -12,6 +11,7 @@ use super::{
 use crate::shard::protocol::encode_command;
 use crate::shard::tests::cluster::{A, B, C, Cluster, replies, requests};
 use crate::shard::tests::transactions::BOTH_COMMITS;
+use crate::simulation::Switches;
 
 const FOUR_SLOTS: &str = "<INCR k>; <INCR a>; <INCR b>; <INCR c>";
 
@@ -30,9 +30,9 @@ fn counts(cluster: &mut Cluster) -> (u64, u64) {
 
 #[test]
 fn twenty_transactions_in_different_slots_take_the_round_trips_of_one() {
-    let [batched, alone] = [0, TRANSACTION_BATCHES].map(|lacking| {
+    let [batched, alone] = [Switches::NONE, Switches::NO_BATCHES].map(|switches| {
         let mut cluster = cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         (0..20).for_each(|key| cluster.create_slot(B, slot_of(key.to_string().as_bytes())));
         cluster.run();
         let lines: Vec<_> = (0..20).map(|key| format!("<INCR {key}; EXPIRE {key} 60>")).collect();
@@ -62,13 +62,13 @@ fn a_pipeline_has_the_replies_that_it_has_without_batches() {
         scripts(&["INCR k", "LPOP k", "RENAME k a", "INCR k", "INCR a", "GET k"]) + "; GET a",
         format!("{four}; ").repeat(150),
     ] {
-        let [batched, alone] = [0, TRANSACTION_BATCHES].map(|lacking| {
+        let [batched, alone] = [Switches::NONE, Switches::NO_BATCHES].map(|switches| {
             let mut cluster = cluster();
-            cluster.disable_feature(lacking);
+            cluster.set_switches(switches);
             let replies = run(&mut cluster, C, &lines);
             let batch_count =
                 counts(&mut cluster).0 + gauges(&mut cluster, C).sequences.batches.get();
-            assert_eq!(batch_count > 0, lacking == 0, "{lines}");
+            assert_eq!(batch_count > 0, switches == Switches::NONE, "{lines}");
             replies
         });
         assert_eq!(batched, alone, "{lines}");
@@ -77,9 +77,9 @@ fn a_pipeline_has_the_replies_that_it_has_without_batches() {
 
 #[test]
 fn a_batch_does_not_conflict_with_the_one_before() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let mut cluster = cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         let client = begin(&mut cluster, C, FOUR_SLOTS);
         (0..2).for_each(|_| _ = cluster.run_round());
         send(&mut cluster, client, FOUR_SLOTS);
@@ -152,11 +152,11 @@ fn a_refused_member_fails_alone_and_the_others_keep_their_order() {
 #[test]
 #[ignore = "needs more time than `cargo test` has"]
 fn no_member_runs_twice_if_a_link_breaks_at_any_step() {
-    for lacking in BOTH_COMMITS {
+    for switches in BOTH_COMMITS {
         let mut unknown_count = 0;
         for rounds in 0..12 {
             let mut cluster = cluster();
-            cluster.disable_feature(lacking);
+            cluster.set_switches(switches);
             let client = begin(&mut cluster, A, FOUR_SLOTS);
             (0..rounds).for_each(|_| _ = cluster.run_round());
             cluster.break_link(A, C);
@@ -165,7 +165,7 @@ fn no_member_runs_twice_if_a_link_breaks_at_any_step() {
             assert_eq!(run(&mut cluster, C, "MGET k a b c"), "*4 $1 1 $1 1 $1 1 $1 1", "{rounds}");
         }
         // `Cancel` finds the outcome of a parallel commit.
-        assert_eq!(unknown_count > 0, lacking != 0);
+        assert_eq!(unknown_count > 0, switches != Switches::NONE);
     }
 }
 
@@ -280,9 +280,9 @@ fn each_member_has_the_permissions_of_its_client() {
     let commands = ["INCR k", "INCR {k}2", "INCR a", "INCR d", "DEL k"];
     let late = "EVAL redis.call('incr','a');redis.call('incr','d') 1 k";
     let lines = format!("{FOUR_SLOTS}; <INCR a; INCR d>; <INCR k>; {}; {late}", scripts(&commands));
-    let [batched, alone] = [0, TRANSACTION_BATCHES].map(|lacking| {
+    let [batched, alone] = [Switches::NONE, Switches::NO_BATCHES].map(|switches| {
         let mut cluster = cluster();
-        cluster.disable_feature(lacking);
+        cluster.set_switches(switches);
         let users = &cluster.shard(C).env.context.users.shared;
         users.load_at_startup(b"user app on nopass ~[kabc] +@all -del").unwrap();
         let client = cluster.client(C);
@@ -291,7 +291,10 @@ fn each_member_has_the_permissions_of_its_client() {
         send(&mut cluster, client, &lines);
         settle(&mut cluster);
         let sequence_count = gauges(&mut cluster, C).sequences.batches.get();
-        assert_eq!([counts(&mut cluster).0 > 0, sequence_count > 0], [lacking == 0; 2]);
+        assert_eq!(
+            [counts(&mut cluster).0 > 0, sequence_count > 0],
+            [switches == Switches::NONE; 2]
+        );
         assert_eq!(run(&mut cluster, C, "MGET k {k}2 d"), "*3 $1 3 $-1 $-1");
         results(&mut cluster, client)
     });

@@ -2,13 +2,13 @@
 
 use piccolo_command::function::stored;
 use piccolo_command::pubsub::directory;
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::key_slot::slot_of;
 
 use super::hot_slot::{counts, mark_hot, run_all, submit_all};
 use super::{begin, cluster, gauges, results, round_trips, run, send, settle, wait_millis};
 use crate::shard::features::transactions::coordinator::submit::HOT_TIME;
 use crate::shard::tests::cluster::{A, B, C, Cluster, replies, requests};
+use crate::simulation::Switches;
 
 /// Ends a script with a `LIMIT` error.
 const TOO_LARGE: &str = "string.rep('x',1e9)";
@@ -26,7 +26,7 @@ pub(super) fn script(commands: &str) -> String {
 /// Each script waits for each of its calls, so a slow link makes it slow.
 fn cluster_without_guesses() -> Cluster {
     let mut cluster = cluster();
-    cluster.disable_feature(RELEASE_0_6);
+    cluster.set_switches(Switches::NO_GUESSES);
     cluster
 }
 
@@ -52,14 +52,6 @@ fn scripts_and_transactions_share_a_batch_and_keep_their_replies() {
     assert_eq!([first, multi, nested], ["*2 :1 :1", "*2 :3 :2", "*2 *2 $1 3 $1 2 *2 :4 :3"]);
     assert_eq!([moved, run(&mut cluster, B, "GET d")], ["", "$1 4"]);
     assert_eq!(counts(&mut cluster), (1, 5));
-}
-
-#[test]
-fn scripts_join_no_batch_while_a_member_is_older() {
-    let mut cluster = cluster();
-    cluster.disable_feature(RELEASE_0_5);
-    assert_eq!(run_all(&mut cluster, [&increments()[..]; 2]), ["*2 :1 :1", "*2 :2 :2"]);
-    assert_eq!(counts(&mut cluster), (0, 0));
 }
 
 #[test]

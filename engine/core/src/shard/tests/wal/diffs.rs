@@ -4,7 +4,6 @@ use piccolo_ring::group::Cursor;
 use piccolo_schema::comparison::{Comparison, DIFF_OFFER_BIT};
 
 use super::*;
-use crate::shard::context::members::PeerView;
 use crate::shard::tests::cluster::{A, B, Cluster, KEY};
 
 const SNAPSHOT: u64 = DIFF_OFFER_BIT | 1;
@@ -66,18 +65,6 @@ fn a_diff_is_logged_without_a_checkpoint_and_needs_format_6_only_with_several_pa
         assert_eq!([follower.in_memory(), follower.on_disk()], [digest_after(chunks); 2]);
         assert_eq!((follower.checkpoints(), follower.formats()), (1, [format; 2]));
     }
-}
-
-#[test]
-fn the_format_stays_while_a_member_is_not_upgraded() {
-    let mut follower = Follower::with_large_slot();
-    let old_member = PeerView { id: NodeId(3), address: ([127, 0, 0, 1], 1).into() };
-    std::sync::Arc::make_mut(&mut follower.shard.env.context.members).peers.push(old_member);
-    follower.open_diff(3);
-    follower.close_diff();
-    while follower.continue_diff() {}
-    follower.settle();
-    assert_eq!((follower.on_disk(), follower.formats()), (digest_after(3), [3; 2]));
 }
 
 #[test]

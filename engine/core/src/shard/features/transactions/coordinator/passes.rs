@@ -39,8 +39,10 @@ const SCRIPT_TIME_PER_TURN: Duration = Duration::from_millis(1);
 /// gathered leaders.
 pub(super) fn can_guess() -> bool {
     with_shard(|shard| {
-        shard.env.context.members.supports(RELEASE_0_6)
-            || common_leader(shard.slots, &[]) == Some(shard.env.context.me)
+        let context = &shard.env.context;
+        !context.switches.no_guesses
+            && (context.members.supports(RELEASE_0_6)
+                || common_leader(shard.slots, &[]) == Some(context.me))
     })
 }
 

@@ -75,7 +75,8 @@ impl Coordinator {
         } else {
             qualifies(&self.locator, commands.clone(), watched)
         };
-        if !is_understood || !all_support(TRANSACTION_BATCHES) {
+        let is_off = with_clients(|_, _, env| env.context.switches.no_batches);
+        if is_off || !is_understood || !all_support(TRANSACTION_BATCHES) {
             return None;
         }
         let known = known_slots(&self.locator, commands, watched);

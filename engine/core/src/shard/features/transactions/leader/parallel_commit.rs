@@ -41,6 +41,7 @@ pub(crate) fn is_supported(context: &Context) -> bool {
     context.members.supports(PARALLEL_COMMIT)
         && !context.conditions.disks.forbid_parallel_commit
         && !context.is_cache()
+        && !context.switches.no_parallel_commit
 }
 
 /// Whether this shard leads a slot, and its changes are durable or probably only empty intents.

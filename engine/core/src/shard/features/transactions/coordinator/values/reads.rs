@@ -210,7 +210,6 @@ impl Values<'_> {
     }
 
     async fn read_whole(&mut self, reads: &[ValueRead]) -> Result<Vec<Value>, AttemptError> {
-        Path::WholeValuesForOlderMember.count();
         if reads
             .iter()
             .any(|read| !matches!(read.selection, Selection::Whole | Selection::Named(_)))

@@ -1,0 +1,50 @@
+//! Keeps the releases before [`Release::OLDEST`] out: a member admits no node of such a release,
+//! and a newcomer enters no cluster in which one runs.
+//!
+//! A node that is already in the cluster never stops for an old member. Release 0.7.0 still admits
+//! one, and one can resume from its directory without admission.
+
+use std::net::SocketAddr;
+
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::release::Release;
+
+use super::Gossip;
+use super::locator::VERSION_WITH_LOCATORS;
+use crate::action::Fatal;
+use crate::member::Member;
+use crate::protocol::message::Refusal;
+use crate::protocol::versions;
+
+impl Gossip {
+    /// Sets whether this node refuses the nodes whose feature bits are those of a release before
+    /// 0.7.0. It is off at first, since another program need not set any bit.
+    pub fn refuse_old_members(&mut self, are_refused: bool) {
+        self.refuses_old_members = are_refused;
+    }
+
+    /// The value of [`Self::refuse_old_members`].
+    pub const fn refuses_old_members(&self) -> bool {
+        self.refuses_old_members
+    }
+
+    /// Refuses a newcomer that is too old, and returns whether it has.
+    pub(super) fn refuse_if_old(&mut self, (to, id): (SocketAddr, NodeId), features: u64) -> bool {
+        let is_refused = self.refuses_old_members && Release::is_too_old(features);
+        if is_refused {
+            // Every release answers this version with the advice to upgrade.
+            let version = (VERSION_WITH_LOCATORS, VERSION_WITH_LOCATORS);
+            self.refuse(to, id, Refusal::Version(versions::advertised(version, features)));
+        }
+        is_refused
+    }
+
+    /// Why this node must not join a cluster whose welcome lists these members, if it must not.
+    pub(super) fn old_member_among(&self, members: &[Member]) -> Option<Fatal> {
+        let is_old = |it: &&Member| {
+            it.state.is_live() && Release::is_too_old(it.features) && !self.is_own_name(&it.name)
+        };
+        let old = members.iter().find(is_old).filter(|_| self.refuses_old_members)?;
+        Some(Fatal::OldMember { name: old.name.clone() })
+    }
+}
