@@ -9,8 +9,7 @@
 readonly PARTS=13
 
 # Each release that a cluster can be upgraded from, and its commit.
-readonly RELEASES=(0.1.0:fde5f6b 0.2.0:c97d17c 0.3.0:5a6d4eb1 0.4.0:4542c11f 0.5.0:c5476e6f
-  0.6.0:1a19a3cf)
+readonly RELEASES=(0.7.0:27d0340c9)
 
 # The default packages and the simulator, which enables no further feature.
 readonly TESTED_PACKAGES=(--workspace --exclude piccolo-bench --exclude piccolo-rust-clients)
@@ -158,12 +157,6 @@ stage player always cpu "the player shows every story in Chromium, without a net
 stage_player() {
   need chromium node
   NODE_PATH=$PICCOLO_NODE_MODULES node tests/suites/browser/player.js
-}
-
-stage public-api always cargo "released items stay compatible, and new internal ones are hidden"
-stage_public_api() {
-  pytest tests/checks/public_api
-  python3 -m tests.checks.public_api
 }
 
 stage schema always cpu "the generated Cap'n Proto code is current"
@@ -330,25 +323,14 @@ stage_upgrade() {
   need_root
   for release in "${RELEASES[@]}"; do
     PICCOLO_RELEASED=$(released_program "${release#*:}")
-    export PICCOLO_RELEASED PICCOLO_RELEASED_VERSION=${release%:*}
+    export PICCOLO_RELEASED
     run_test system --ignored --nocapture --test-threads=1 upgrade::
     pytest tests/suites/rest -k released
-    pytest tests/suites/guide/test_settings.py -k an_upgrade
-    [ "$PICCOLO_RELEASED_VERSION" = 0.1.0 ] ||
-      python3 -m tests.suites.load.transactions --released "$PICCOLO_RELEASED" \
-        --kills 0 --outages 0 --joins 0
-    [[ $PICCOLO_RELEASED_VERSION = 0.[12].0 ]] ||
-      python3 -m tests.suites.load.mixed_cluster "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION" \
-        --local-reads
-    [[ $PICCOLO_RELEASED_VERSION = 0.[123].0 ]] ||
-      python3 -m tests.suites.load.downgrade "$PICCOLO_RELEASED" "$PICCOLO_RELEASED_VERSION"
-    [[ $PICCOLO_RELEASED_VERSION = 0.[1234].0 ]] ||
-      pytest_with_mounts tests/suites/module_types/test_upgrade.py
-    pytest tests/suites/move_out -k released
-    # The last release that derives no memory limit from its cgroup.
-    [ "$PICCOLO_RELEASED_VERSION" != 0.3.0 ] ||
-      python3 -m tests.suites.load.memory_limit --released "$PICCOLO_RELEASED" \
-        --nodes --large-megabytes
+    python3 -m tests.suites.load.transactions --released "$PICCOLO_RELEASED" \
+      --kills 0 --outages 0 --joins 0
+    python3 -m tests.suites.load.mixed_cluster "$PICCOLO_RELEASED" --local-reads
+    python3 -m tests.suites.load.downgrade "$PICCOLO_RELEASED" "${release%:*}"
+    pytest_with_mounts tests/suites/module_types/test_upgrade.py
   done
 }
 
@@ -697,7 +679,11 @@ stage_deployed() {
 }
 
 stage guessing full alone "300 generated scripts: CPU and bytes with guesses, at most three times"
-stage_guessing() { python3 -m tests.bench.guessing; }
+stage_guessing() {
+  local released
+  released=$(released_program 27d0340c9)
+  python3 -m tests.bench.guessing "$released"
+}
 
 stage move-pause full alone "the pause of writes and the memory of a move to Valkey"
 stage_move_pause() {

@@ -1,10 +1,11 @@
 """CPU and bytes between nodes of generated scripts, with guessed replies over those without.
 
-A cluster with `--compatible-with 0.5.0` runs scripts call by call. Each script runs three times in
-both clusters, over different numbers of jobs, and its sums count. Fails if a ratio is too high, or
-if replies or keys differ. The scripts consist of the parts in guessing.lua.
+Only release 0.7.0 has a flag that makes real nodes run scripts call by call, so it is the baseline.
+Each script runs three times in both clusters, over different numbers of jobs, and its sums count.
+Fails if a ratio is too high, or if replies or keys differ. The scripts consist of the parts in
+guessing.lua.
 
-  python3 -m tests.bench.guessing [NUMBER ...]
+  python3 -m tests.bench.guessing RELEASED_PICCOLO [NUMBER ...]
 """
 
 import argparse
@@ -135,12 +136,13 @@ def judge(what: str, ratios: list[tuple[float, str]]) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
+    parser.add_argument("released", help="the piccolo of release 0.7.0")
     parser.add_argument("numbers", type=int, nargs="*", metavar="NUMBER", help="all by default")
     args = parser.parse_args()
     cpu_ratios, byte_ratios, different = [], [], []
     with (
         cluster(args.piccolo, NODES, FLAGS) as guessing_nodes,
-        cluster(args.piccolo, NODES, [*FLAGS, "--compatible-with=0.5.0"]) as waiting_nodes,
+        cluster(args.released, NODES, [*FLAGS, "--compatible-with=0.5.0"]) as waiting_nodes,
     ):
         for script in map(generate, args.numbers or range(SCRIPTS)):
             guessing, waiting = compare((guessing_nodes, waiting_nodes), script)

@@ -58,19 +58,10 @@ fn the_mode_comes_into_force_without_a_dead_node_which_then_obeys_it() {
 }
 
 #[test]
-fn the_setting_works_in_a_node_that_is_compatible_with_0_6() {
-    let node = Node::start_single("read-only-compatible", &["--compatible-with", "0.6.0"]);
+fn the_setting_works_in_a_node_that_is_compatible_with_0_7() {
+    let node = Node::start_single("read-only-compatible", &["--compatible-with", "0.7.0"]);
     assert_eq!(node.connect().call(&["SET", "a", "early"]), Reply::ok());
     assert_eq!(node.connect().call(&["CONFIG", "SET", "read-only", "yes"]), Reply::ok());
     confirm(&node);
     assert_refuses_writes(&node);
-}
-
-#[test]
-fn the_setting_is_refused_in_a_node_that_is_compatible_with_0_5() {
-    let node = Node::start_single("read-only-compatible", &["--compatible-with", "0.5.0"]);
-    let reply = node.connect().call(&["CONFIG", "SET", "read-only", "yes"]);
-    assert!(reply.error().is_some_and(|it| it.contains("--compatible-with")), "{reply:?}");
-    assert!(!run(&mut admin(&node, &["config", "set", "read-only", "yes"])).0.success());
-    assert!(query(&node).error().is_some_and(|it| it.starts_with("ERR")));
 }

@@ -11,7 +11,7 @@
 //! `replies.tsv` has a command and the release's reply.
 //!
 //! The fixture of 0.6.0 has keys of its own, with metadata, patches, range removals in sorted sets
-//! and a large value that has moved between slots.
+//! and a large value that has moved between slots. That of 0.7.0 has the same keys, and teams.
 
 use std::fs;
 use std::path::Path;
@@ -62,9 +62,9 @@ fn the_backup_and_the_recording_of_0_4_0_are_restored_with_users_and_settings() 
 
 #[test]
 #[ignore = "needs tar"]
-fn the_directories_of_0_5_0_open_whole_and_stay_compatible() {
+fn the_directories_of_0_5_0_open_whole() {
     let fixture = unpack_fixture("release-0.5.0");
-    let cluster = started_with(&["n0", "n1", "n2"], &["--compatible-with=0.5.0"], fixture);
+    let cluster = started_with(&["n0", "n1", "n2"], &[], fixture);
     for node in &cluster.nodes {
         assert_has_all_of_0_5_0(node, &cluster.folder);
     }
@@ -92,9 +92,19 @@ fn the_directory_of_a_redis_server_of_0_5_0_opens_whole() {
 
 #[test]
 #[ignore = "needs tar"]
-fn the_directories_of_0_6_0_open_whole_and_stay_compatible() {
-    let fixture = unpack_fixture("release-0.6.0");
-    let cluster = started_with(&["n0", "n1", "n2"], &["--compatible-with=0.6.0"], fixture);
+fn the_directories_of_0_6_0_open_whole() {
+    assert_directories_reply_as_released("release-0.6.0", &[]);
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_directories_of_0_7_0_open_whole_and_stay_compatible() {
+    assert_directories_reply_as_released("release-0.7.0", &[]);
+    assert_directories_reply_as_released("release-0.7.0", &["--compatible-with=0.7.0"]);
+}
+
+fn assert_directories_reply_as_released(fixture: &str, flags: &[&str]) {
+    let cluster = started_with(&["n0", "n1", "n2"], flags, unpack_fixture(fixture));
     for node in &cluster.nodes {
         assert_replies_as_released(&mut node.connect(), &cluster.folder);
     }
@@ -104,7 +114,17 @@ fn the_directories_of_0_6_0_open_whole_and_stay_compatible() {
 #[test]
 #[ignore = "needs tar"]
 fn the_backup_and_the_recording_of_0_6_0_are_restored_whole() {
-    let fixture = unpack_fixture("release-0.6.0");
+    assert_backups_reply_as_released("release-0.6.0");
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_backup_and_the_recording_of_0_7_0_are_restored_whole() {
+    assert_backups_reply_as_released("release-0.7.0");
+}
+
+fn assert_backups_reply_as_released(fixture: &str) {
+    let fixture = unpack_fixture(fixture);
     for (name, flags) in [("backup", &[][..]), ("recording/", &["--until", "latest"])] {
         let node = Node::start_single("released-backup", &[]);
         let mut restore = restore(&fixture.join(name), node.client);
@@ -116,13 +136,23 @@ fn the_backup_and_the_recording_of_0_6_0_are_restored_whole() {
 
 #[test]
 #[ignore = "needs tar"]
-fn the_members_directories_of_a_cache_of_0_6_0_open_and_stay_compatible() {
-    let fixture = unpack_fixture("release-0.6.0-cache");
+fn the_members_directories_of_a_cache_of_0_6_0_open() {
+    assert_cache_opens("release-0.6.0-cache", &[]);
+}
+
+#[test]
+#[ignore = "needs tar"]
+fn the_members_directories_of_a_cache_of_0_7_0_open_and_stay_compatible() {
+    assert_cache_opens("release-0.7.0-cache", &["--compatible-with=0.7.0"]);
+}
+
+fn assert_cache_opens(fixture: &str, flags: &[&str]) {
+    let fixture = unpack_fixture(fixture);
     let nodes = ["n0", "n1", "n2"].map(|name| Node::new(name, &fixture));
     let seeds = nodes.each_ref().map(|node| node.peer.to_string()).join(",");
     let nodes = nodes.map(|node| {
         let directory = format!("--members-dir={}", fixture.join(&node.name).display());
-        node.flags(["--cache", "--compatible-with=0.6.0", "--join", &seeds, &directory])
+        node.flags([&["--cache", "--join", &seeds, &directory], flags].concat())
     });
     let mut cluster = Cluster { nodes: nodes.into(), folder: fixture };
     cluster.nodes.iter_mut().for_each(Node::start);
@@ -139,6 +169,15 @@ fn the_members_directories_of_a_cache_of_0_6_0_open_and_stay_compatible() {
 #[ignore = "needs tar"]
 fn the_directories_of_a_redis_server_of_0_6_0_open_whole() {
     let fixture = unpack_fixture("release-0.6.0-redis-server");
+    assert_redis_server_opens(&fixture.join("killed"));
+    assert_redis_server_opens(&fixture.join("stopped"));
+}
+
+/// As those of 0.6.0. The killed server has left the manifest that keeps Redis from starting.
+#[test]
+#[ignore = "needs tar"]
+fn the_directories_of_a_redis_server_of_0_7_0_open_whole() {
+    let fixture = unpack_fixture("release-0.7.0-redis-server");
     assert_redis_server_opens(&fixture.join("killed"));
     assert_redis_server_opens(&fixture.join("stopped"));
 }
@@ -164,6 +203,7 @@ fn the_flush_in_each_recording_is_listed_and_undone() {
     assert_flush_is_undone("release-0.4.0");
     assert_flush_is_undone("release-0.5.0");
     assert_flush_is_undone("release-0.6.0");
+    assert_flush_is_undone("release-0.7.0");
 }
 
 fn assert_flush_is_undone(fixture: &str) {

@@ -217,11 +217,6 @@ def test_only_copied_values_count_toward_the_limit(tmp_path: Path) -> None:
         assert client.call("DBSIZE") == b"66"
 
 
-def test_a_node_that_is_compatible_with_0_6_swaps() -> None:
-    with cluster(PICCOLO, 1, [*FLAGS, "--compatible-with=0.6.0"]) as [node]:
+def test_a_node_that_is_compatible_with_0_7_swaps() -> None:
+    with cluster(PICCOLO, 1, [*FLAGS, "--compatible-with=0.7.0"]) as [node]:
         assert outcome(node.connect(), "SWAPDB", 0, 1) == b"OK"
-
-
-def test_a_node_that_is_compatible_with_0_5_refuses() -> None:
-    with cluster(PICCOLO, 1, [*FLAGS, "--compatible-with=0.5.0"]) as [node]:
-        assert "--compatible-with" in str(outcome(node.connect(), "SWAPDB", 0, 1))

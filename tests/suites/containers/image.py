@@ -12,7 +12,7 @@ from tests.suites.containers.sandbox import RUNC, STATE, shell
 
 NAME = f"docker.io/library/piccolo:{VERSION}"
 # The release from which the chart is upgraded.
-RELEASED_COMMIT = "1a19a3cf"
+RELEASED_COMMIT = "27d0340c9"
 # The process that holds the namespaces of a pod.
 PAUSE = "localhost/pause:latest"
 PODMAN_CONFIG = STATE / "containers.conf"

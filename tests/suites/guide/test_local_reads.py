@@ -110,7 +110,6 @@ def test_the_metrics_and_the_admin_api_follow_the_setting(nodes: list[Node]) -> 
     [
         ("--acks=leader", "with --acks leader"),
         ("--replicas=4", "with over 3 replicas"),
-        ("--compatible-with=0.4.0", "while n0 runs an older release"),
     ],
 )
 def test_a_node_says_why_the_setting_has_no_effect(flag: str, reason: str) -> None:

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -108,7 +107,7 @@ def test_bloom_defaults_apply_at_every_leader_however_a_command_runs(nodes: list
 
 
 def test_a_setting_that_all_nodes_need_is_stored_beside_older_members_too() -> None:
-    with cluster(PICCOLO, 2, [*FLAGS, "--compatible-with=0.4.0"]) as nodes:
+    with cluster(PICCOLO, 2, [*FLAGS, "--compatible-with=0.7.0"]) as nodes:
         call(nodes[0], "CONFIG", "SET", "bf-initial-size", "7", "local-reads", "yes")
         assert all_have(nodes, {"bf-initial-size": "7", "local-reads": "yes"})
 
@@ -223,29 +222,3 @@ def test_a_new_node_gets_the_settings_and_logins_are_unchanged() -> None:
                     call(node, "GET", "k")
                 assert call(node, "AUTH", "secret") == b"OK"
         assert not list(first.folder.glob("data/users*"))
-
-
-@pytest.mark.skipif(os.environ.get("PICCOLO_RELEASED_VERSION") != "0.3.0", reason="needs 0.3.0")
-def test_an_upgrade_keeps_users_and_notifications() -> None:
-    def upgrade(nodes: list[Node], at: int) -> None:
-        nodes[at].stop()
-        nodes[at].command[0] = PICCOLO
-        nodes[at].start(nodes[at - 1])
-        for node in nodes:
-            node.await_ready()
-
-    with cluster(os.environ["PICCOLO_RELEASED"], 3, FLAGS, has_disks=True) as nodes:
-        call(nodes[0], "ACL", "SETUSER", "app", "on", ">secret")
-        upgrade(nodes, 0)
-        assert "upgrade it" in piccolo(nodes[0], "config", "set", "atomicity", "all", code=1)
-        for node, letters in (nodes[0], "lK"), (nodes[1], "xE"):
-            call(node, "CONFIG", "SET", EVENTS, letters)
-            assert all_have(nodes, {EVENTS: letters})
-        assert until(PATIENCE, lambda: "versions differ" in nodes[0].log.read_text())
-        assert "0.3.0 or older on n1, n2" in piccolo(nodes[0], "status", "--check")
-        upgrade(nodes, 1)
-        restart_all(nodes)
-        assert until(PATIENCE, lambda: all_have(nodes, {EVENTS: "xE"}))
-        upgrade(nodes, 2)
-        assert until(PATIENCE, lambda: all_have(nodes, {EVENTS: "xE"}))
-        assert [call(node, "AUTH", "app", "secret") for node in nodes] == [b"OK"] * 3

@@ -1,9 +1,8 @@
 """Upgrades three nodes with --compatible-with, and returns each to the release on its directory.
 
 loadgen verifies registers, counters and transfers throughout. Users and settings change while all
-nodes are upgraded. In the end, the nodes are upgraded without the flag. Release 0.4.0 then returns
-to, and joins, a cluster that has documents and Bloom filters. From 0.6.0 on, a cache is upgraded
-and downgraded too.
+nodes are upgraded. In the end, the nodes are upgraded without the flag. A cache is upgraded and
+downgraded too.
 
   python3 -m tests.suites.load.downgrade RELEASED_PICCOLO VERSION
 """
@@ -15,15 +14,13 @@ import subprocess
 from collections.abc import Sequence
 
 from tests.harness.checks import Checks
-from tests.harness.nodes import Node, Word, cluster, joining, settle
+from tests.harness.nodes import Node, Word, cluster, settle
 from tests.harness.project import LOADGEN, PICCOLO
 from tests.harness.resp import Refused
 from tests.harness.waiting import PATIENCE, until
 from tests.suites.load import new_types
 
 NOTICE = "--compatible-with keeps new features off"
-# It needs a message between shards that 0.4.0 lacks.
-NEW_COMMAND = "PICCOLO.RESTORE END 1"
 
 
 def call(node: Node, line: str) -> str:
@@ -62,21 +59,14 @@ def upgrade_and_return(nodes: Sequence[Node], released: str, version: str, check
         restart(nodes, at, [*variables, watches, f"PICCOLO_WORKER=w{at}", PICCOLO])
     notice = f"{NOTICE} ({version} on n0, n1, n2)"
     checks.holds("status shows the flag", until(PATIENCE, lambda: notice in admin(first, "status")))
-    if version == "0.4.0":
-        checks.holds("a refusal names the flag", "--compatible-with" in call(first, NEW_COMMAND))
-        new_types.check_refused(first, checks)
-    else:
-        new_types.create(nodes)
+    new_types.create(nodes)
     acl_file.write_text(acl_file.read_text() + "user shop on >secret ~shop:* +get\n")
     checks.holds("a user is added", until(PATIENCE, lambda: "shop" in call(nodes[1], "ACL USERS")))
     admin(first, "config", "set", "slowlog-max-len", "77")
     first.command.pop()
-    # Later releases refuse their own version in the variable.
-    program = [*variables, released] if version == "0.4.0" else [released]
     for at in range(len(nodes)):
-        restart(nodes, at, program, crashes=at == 1)
-    if version != "0.4.0":
-        new_types.check_intact(nodes, checks)
+        restart(nodes, at, [released], crashes=at == 1)
+    new_types.check_intact(nodes, checks)
     for node in nodes:
         checks.holds(f"{node.name} has the user", "shop" in call(node, "ACL USERS"))
         setting = call(node, "CONFIG GET slowlog-max-len")
@@ -94,23 +84,11 @@ def check_cache(released: str, version: str, checks: Checks) -> None:
                 checks.holds(f"the cache serves after the {step} of {node.name}", is_read)
 
 
-def check_directory_format(released: str, checks: Checks) -> None:
-    with cluster(PICCOLO, 1, ["--shards=1"], has_disks=True) as [node]:
-        call(node, "JSON.SET document $ 1")
-        node.stop()
-        node.command[0] = released
-        node.start()
-        is_refused = node.process.wait(PATIENCE) == 2 and "has format 9" in node.log.read_text()
-        checks.holds("the release refuses a directory with a document", is_refused)
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("released")
     parser.add_argument("version")
     args, checks = parser.parse_args(), Checks()
-    with cluster(PICCOLO, 1, ["--compatible-with=0.4.0"]) as [alone]:
-        checks.holds("a single node refuses too", "--compatible-with" in call(alone, NEW_COMMAND))
     with cluster(args.released, 3, ["--shards=1"], has_disks=True) as nodes:
         verify = [str(LOADGEN), "verify", *(f"127.0.0.1:{node.port}" for node in nodes), "-c3"]
         verify += ["--model=register,counter,transfer", "--duration=3600s"]
@@ -122,24 +100,12 @@ def main() -> None:
                 load.send_signal(signal.SIGINT)
         checks.holds("loadgen finds no violation", load.returncode == 0)
         for at in range(len(nodes)):
-            if args.version == "0.4.0" and nodes[at] is nodes[-1]:
-                new_types.check_returning_member(nodes[:at], nodes[at], checks)
             restart(nodes, at, [PICCOLO])
-        is_on = until(PATIENCE, lambda: "refused" not in call(nodes[0], NEW_COMMAND))
-        checks.holds("new features start without the flag", is_on)
         is_gone = until(PATIENCE, lambda: NOTICE not in admin(nodes[0], "status"))
         checks.holds("status shows no flag", is_gone)
-        if args.version == "0.4.0":
-            # A newcomer runs the program with which the cluster was created.
-            with joining(nodes[0]) as old:
-                new_types.check_late_member(nodes, old, checks)
-                old.stop()
-            new_types.check_intact(nodes, checks)
-            check_directory_format(args.released, checks)
         logs = "".join(node.log.read_text() for node in nodes)
         checks.holds("nothing is lost", "DATA LOST" not in logs and "cannot be read" not in logs)
-    if args.version not in ("0.4.0", "0.5.0"):
-        check_cache(args.released, args.version, checks)
+    check_cache(args.released, args.version, checks)
     checks.end()
 
 

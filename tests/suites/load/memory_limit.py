@@ -178,19 +178,6 @@ def check_data_above_limit(args: argparse.Namespace, checks: Checks) -> None:
         check_writes_go_on([node], 300, checks)
 
 
-def check_upgrade(args: argparse.Namespace, checks: Checks) -> None:
-    print("a rolling upgrade without directories, with more data than the derived limit")
-    with container(2) as inside, cluster(args.released, 3, FLAGS, inside) as nodes:
-        nodes[0].connect().call_all([("SET", key, bytes(100_000)) for key in range(800)])
-        for at, node in enumerate(nodes):
-            node.stop()
-            node.command[len(inside)] = args.piccolo
-            node.start(nodes[at - 1])
-            settle(nodes)
-        checks.holds("all keys are there", nodes[0].connect().call("DBSIZE") == b"800")
-        check_writes_go_on(nodes, args.megabytes, checks)
-
-
 def check_settings(args: argparse.Namespace, checks: Checks) -> None:
     with container(2) as inside, cluster(args.piccolo, 1, FLAGS, inside) as [node]:
         client = node.connect()
@@ -204,7 +191,6 @@ def check_settings(args: argparse.Namespace, checks: Checks) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
-    parser.add_argument("--released", help="also upgrade from this program of release 0.3.0")
     parser.add_argument("--nodes", type=int, nargs="*", default=[1, 3])
     parser.add_argument("--value-bytes", type=int, nargs="+", default=[100, 50_000, 8_000_000])
     parser.add_argument("--large-megabytes", type=int, nargs="*", default=[1, 4, 8, 16])
@@ -218,8 +204,6 @@ def main() -> None:
         check_stored_data(args, checks)
         check_data_above_limit(args, checks)
         check_settings(args, checks)
-    if args.released:
-        check_upgrade(args, checks)
     checks.end()
 
 

@@ -5,10 +5,9 @@ transactions  loadgen's transfers across slots
 messaging     numbered jobs for BRPOP workers, and numbered messages for subscribers, on every node
 
 Keys of a default key group must be found after each step of the upgrade, and in a new cluster that
-is restored from the release's backup. With --local-reads, each node that knows that setting has it.
-Beside a release before 0.5.0, no follower may serve a read, and documents must be refused.
+is restored from the release's backup. With --local-reads, followers must serve reads.
 
-  python3 -m tests.suites.load.mixed_cluster RELEASED_PICCOLO VERSION [--seconds 20] [--local-reads]
+  python3 -m tests.suites.load.mixed_cluster RELEASED_PICCOLO [--seconds 20] [--local-reads]
 """
 
 import argparse
@@ -31,8 +30,6 @@ from tests.suites.loadgen.program import await_commands, finish, url, verifying
 
 QUEUES = [f"jobs:{number}" for number in range(12)]
 CHANNELS = [f"news:{number}" for number in range(12)]
-# These releases have neither local reads nor documents.
-BEFORE_0_5 = ("0.3.0", "0.4.0")
 LOCAL_READS = "--local-reads=yes"
 END = -1
 LOCAL_SHARE_MIN = 0.9
@@ -118,47 +115,32 @@ def check_local_reads(nodes: Sequence[Node], checks: Checks) -> None:
 
 
 def upgrade(nodes: Sequence[Node], args: argparse.Namespace, checks: Checks) -> None:
-    is_before_0_5 = args.version in BEFORE_0_5
-    if not is_before_0_5:
-        new_types.create(nodes)
+    new_types.create(nodes)
     for upgraded, node in enumerate(nodes, start=1):
         node.stop()
         node.command[0] = PICCOLO
-        node.command += [LOCAL_READS] if args.local_reads and is_before_0_5 else []
         node.start(nodes[upgraded % 3])
         settle(nodes)
         title, is_mixed = f"{upgraded} of 3 upgraded", upgraded < len(nodes)
         check_grouped_keys(nodes, title, checks)
-        if not is_before_0_5:
-            new_types.check_intact(nodes, checks)
-        elif is_mixed:
-            new_types.check_refused(node, checks)
-        else:
-            new_types.create(nodes)
-            new_types.check_intact(nodes, checks)
+        new_types.check_intact(nodes, checks)
         if args.local_reads and not is_mixed:
             check_local_reads(nodes, checks)
         if args.local_reads or is_mixed:
             before = count_reads(nodes[:upgraded])
             run_loads(nodes, args.seconds, title, checks)
             reads = count_reads(nodes[:upgraded]) - before
-            # An upgraded follower takes no read permit from a leader of 0.5.0.
-            has_issuer = upgraded > 1 or args.version != "0.5.0"
-            is_expected = args.local_reads and has_issuer and not (is_mixed and is_before_0_5)
-            checks.holds(f"{title}: {reads}", (reads.at_followers > 0) == is_expected)
+            checks.holds(f"{title}: {reads}", (reads.at_followers > 0) == args.local_reads)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("released")
-    parser.add_argument("version")
     parser.add_argument("--seconds", type=int, default=20)
     parser.add_argument("--local-reads", action="store_true")
     args, checks = parser.parse_args(), Checks()
     # A node on which leaders have gathered would serve no read as a follower.
-    flags = [LOCAL_READS, "--leader-placement=spread"]
-    if not args.local_reads or args.version in BEFORE_0_5:
-        flags = []
+    flags = [LOCAL_READS, "--leader-placement=spread"] if args.local_reads else []
     with cluster(args.released, 3, flags, has_disks=True) as nodes:
         with contextlib.closing(Client(nodes[0].port)) as client:
             client.call_all([("SET", key, key) for key in GROUPED_KEYS])

@@ -13,8 +13,7 @@ read        all accounts and lists in MULTI: the sum is 0, and each element exis
 
 After UNKNOWN, the client looks for the transfer's id. If the id is absent, it must stay absent.
 
-With --released the cluster starts on that program, and is upgraded node by node. Meanwhile
-CROSSSLOT and partial transactions are accepted, but no acknowledged transfer may be lost.
+With --released the cluster starts on that program, and is upgraded node by node.
 
   python3 -m tests.suites.load.transactions [--sync everysec] [--kills 100] [--outages 50]
     [--joins 5]
@@ -118,8 +117,8 @@ class Transfer:
 class Load:
     """A set of accounts and lists, and the outcome of every operation on them."""
 
-    def __init__(self, name: str, nodes: Sequence[Node], is_atomic: bool) -> None:
-        self.name, self.nodes, self.is_atomic, self.ids = name, nodes, is_atomic, itertools.count()
+    def __init__(self, name: str, nodes: Sequence[Node]) -> None:
+        self.name, self.nodes, self.ids = name, nodes, itertools.count()
         self.accounts = [f"{name}:account:{number}" for number in range(ACCOUNTS)]
         self.lists = [f"{name}:list:{number}" for number in range(LISTS)]
         self.watchers = [Connection(nodes) for _ in range(WATCHERS)]
@@ -138,9 +137,6 @@ class Load:
     def send_transfer(self, connection: Connection, kind: str) -> Transfer:
         source, target = random.sample(self.accounts, 2)
         number, amount, ids = next(self.ids), random.randint(1, 1000), f"{self.name}:{kind}"
-        if kind in ("watch", "undeclared") and not self.is_atomic:
-            # The release applies these in part when it aborts or refuses them.
-            amount = 0
         if kind == "declared":
             connection.send(("EVAL", DECLARED, 3, source, target, ids, amount, number))
         elif kind == "undeclared":
@@ -155,7 +151,7 @@ class Load:
         transfer.outcome, transfer.answered_at = connection.receive()[0], time.time()
         self.transfers.append(transfer)
         self.outcomes[transfer.kind].append(transfer.outcome)
-        if transfer.outcome == "UNKNOWN" and self.is_atomic:
+        if transfer.outcome == "UNKNOWN":
             lookup = {"declared": "HGET", "undeclared": "ZSCORE"}.get(transfer.kind, "LPOS")
             connection.send((lookup, f"{self.name}:{transfer.kind}", transfer.id))
             transfer.was_absent_after_unknown = connection.receive() == (OK, None)
@@ -255,12 +251,9 @@ def check(load: Load, checks: Checks) -> None:
         errors = {key: int(call("GET", key) or 0) for key in load.accounts}
         lists = [call("LRANGE", key, 0, -1) for key in load.lists]
     # Without atomicity, a transfer that was not acknowledged may be applied in part.
-    tolerances = Counter[str]()
     for transfer in load.transfers:
         for key, sign in ((transfer.source, -1), (transfer.target, 1)):
             errors[key] -= sign * transfer.amount * counts[transfer.id]
-            if not load.is_atomic and transfer.outcome in UNCERTAIN:
-                tolerances[key] += transfer.amount
     stored = [transfer for transfer in load.transfers if counts[transfer.id]]
     absent = [t for t in load.transfers if t.outcome == OK and not counts[t.id]]
     lost = [transfer for transfer in absent if not load.may_vanish(transfer)]
@@ -269,25 +262,22 @@ def check(load: Load, checks: Checks) -> None:
     print(f"{load.name}: rounds by their winners: {dict(Counter(load.winners))}")
     print(f"{load.name}: stored transfers: {dict(Counter(t.outcome for t in stored))}")
     print(f"{load.name}: transfers removed by an outage with everysec: {len(absent) - len(lost)}")
+    seen = set(itertools.chain(*load.outcomes.values()))
     faults: dict[str, Sequence[object]] = {
         "lost transfers": lost,
         "doubled transfers": [transfer for transfer in stored if counts[transfer.id] > 1],
-        "wrong balances": [(key, n) for key, n in errors.items() if abs(n) > tolerances[key]],
+        "wrong balances": [(key, n) for key, n in errors.items() if n != 0],
         "lost or doubled elements": miscounted(lists),
+        "refused but stored": [t for t in stored if t.outcome not in (OK, *UNCERTAIN)],
+        "stored after UNKNOWN and a read": [
+            t for t in stored if t.was_absent_after_unknown and not load.may_vanish(t)
+        ],
+        "reads with a wrong sum": load.wrong_sums,
+        "reads with wrong elements": load.wrong_lists,
+        "rounds with several winners": [count for count in load.winners if count > 1],
+        "unexpected outcomes": sorted(seen.difference(EXPECTED)),
+        "kinds without a success": [k for k, found in load.outcomes.items() if OK not in found],
     }
-    if load.is_atomic:
-        seen = set(itertools.chain(*load.outcomes.values()))
-        faults |= {
-            "refused but stored": [t for t in stored if t.outcome not in (OK, *UNCERTAIN)],
-            "stored after UNKNOWN and a read": [
-                t for t in stored if t.was_absent_after_unknown and not load.may_vanish(t)
-            ],
-            "reads with a wrong sum": load.wrong_sums,
-            "reads with wrong elements": load.wrong_lists,
-            "rounds with several winners": [count for count in load.winners if count > 1],
-            "unexpected outcomes": sorted(seen.difference(EXPECTED)),
-            "kinds without a success": [k for k, found in load.outcomes.items() if OK not in found],
-        }
     for what, found in faults.items():
         shown = "".join(f" {item}" for item in found[:SHOWN_MAX])
         checks.holds(f"{load.name}: {what}: {len(found)}{shown}", not found)
@@ -314,18 +304,13 @@ def restart(stopped: Sequence[Node], nodes: Sequence[Node]) -> None:
 
 
 def upgrade(args: argparse.Namespace, nodes: list[Node], checks: Checks) -> None:
-    def crosses_slots(node: Node) -> bool:
-        return Connection([node]).send(("LMOVE", "a", "b", "LEFT", "LEFT")).receive()[0] == OK
-
-    load = Load("upgrade", nodes, is_atomic=False)
+    load = Load("upgrade", nodes)
     with load.running(args.seconds) as proceed:
         for node in nodes:
             node.stop()
             node.command[0] = node.program[0] = args.piccolo
             restart([node], nodes)
             proceed()
-        is_enabled = until(PATIENCE, lambda: all(map(crosses_slots, nodes)))
-    checks.holds("upgrade: all nodes accept commands across slots", is_enabled)
     check(load, checks)
 
 
@@ -344,7 +329,7 @@ def join_and_leave(nodes: list[Node], proceed: Callable[[], None]) -> None:
 
 
 def run(args: argparse.Namespace, nodes: list[Node], checks: Checks) -> None:
-    load = Load("load", nodes, is_atomic=True)
+    load = Load("load", nodes)
     for _ in range(args.rounds):
         load.run_round()
     winners = dict(Counter(load.winners))

@@ -1,4 +1,4 @@
-"""The commands of other types, large transfers, recordings and `--compatible-with`."""
+"""The commands of other types, large transfers and recordings."""
 
 import contextlib
 import json
@@ -11,9 +11,9 @@ import pytest
 
 from tests.harness.nodes import Node, cluster
 from tests.harness.project import PICCOLO
-from tests.harness.resp import Client, Refused, Reply
+from tests.harness.resp import Client, Reply
 from tests.harness.waiting import PATIENCE, until
-from tests.suites.load.new_types import ADVICE, CREATIONS, outcome
+from tests.suites.load.new_types import outcome
 
 FLAGS = ["--shards=1", "--pin=off"]
 TYPES = {
@@ -117,25 +117,3 @@ def test_a_recording_has_later_edits(node: Node, client: Client, tmp_path: Path)
             result = restore(f"{tmp_path}/", target, "--until=latest", *flags)
             assert result.returncode == 0, result.stderr
             assert dumps(target) == dumps(node)
-
-
-def test_a_compatible_node_gets_no_such_key(node: Node, client: Client, tmp_path: Path) -> None:
-    backup = tmp_path / "backup"
-    subprocess.run([PICCOLO, "backup", backup, f"--from=127.0.0.1:{node.port}"], check=True)
-    restores = [("RESTORE", "new", 0, client.call("DUMP", key)) for key in ("document", "filter")]
-    with (
-        cluster(PICCOLO, 1, [*FLAGS, "--compatible-with=0.4.0"]) as [target],
-        contextlib.closing(target.connect()) as old,
-    ):
-        for words in *CREATIONS, *restores:
-            with pytest.raises(Refused, match=ADVICE):
-                old.call(*words)
-        # So many renames make the transaction run on copies of its keys.
-        renames = [("RENAME", "new", "other"), ("RENAME", "other", "new")] * 8
-        with pytest.raises(Refused, match=ADVICE):
-            old.call_all([("MULTI",), restores[0], *renames, ("EXEC",)])
-        for flags in [], ["--replace"]:
-            assert ADVICE in restore(backup, target, *flags).stderr
-        assert old.call("DBSIZE") == b"0"
-        assert restore(backup, target, "--prefix=list").returncode == 0
-        assert old.call("KEYS", "*") == [b"list"]

@@ -1,14 +1,13 @@
 """Refusals before the first write, moves that must fail, and what a target keeps."""
 
 import contextlib
-import os
 import signal
 import threading
 import time
 
 import pytest
 
-from tests.harness.nodes import cluster, joining, redis_server, settle
+from tests.harness.nodes import cluster, redis_server
 from tests.harness.project import PICCOLO
 from tests.harness.waiting import PATIENCE, until
 from tests.suites.follow.keyspace import info, send
@@ -79,19 +78,6 @@ def type_headers(node, key):
     with Gateway(node) as rest:
         headers = rest.get(key).headers
     return {name: headers[name] for name in TYPE_HEADERS}
-
-
-@pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
-def test_a_source_with_a_released_member_is_refused(valkey):
-    if os.environ["PICCOLO_RELEASED_VERSION"] != "0.5.0":
-        pytest.skip("the last release that cannot be followed stands for the earlier ones")
-    with cluster(os.environ["PICCOLO_RELEASED"], 1, FLAGS) as [old]:
-        send(old, "SET a 1")
-        assert_refused(old, valkey, r"0\.6|upgrade")
-        old.program[0] = PICCOLO
-        with joining(old) as new:
-            settle([old, new])
-            assert_refused(new, valkey, r"0\.6|upgrade")
 
 
 @pytest.mark.parametrize("database", [0, 5])

@@ -2,7 +2,6 @@
 
 import contextlib
 import signal
-import subprocess
 import time
 
 import pytest
@@ -117,17 +116,3 @@ def test_a_cut_over_waits_for_a_silent_node_that_has_popped(valkey, is_resumed):
                 last.process.send_signal(signal.SIGCONT)
             move.exits(0 if is_resumed else 1)
         assert send(valkey, "LLEN queue") == (b"1" if is_resumed else b"0")
-
-
-def test_beside_release_0_6_a_cut_over_waits_until_a_dead_node_is_removed(valkey):
-    with cluster(PICCOLO, 3, [*FLAGS, "--compatible-with=0.6.0"]) as [first, _, last]:
-        send(first, "SET a 1")
-        with moving(first, valkey) as move:
-            move.awaits()
-            last.kill()
-            set_read_only(first)
-            move.awaits("the cut-over waits .*`piccolo remove n2`")
-            remove = [PICCOLO, "remove", "n2", f"--admin=127.0.0.1:{first.ports['admin']}"]
-            assert until(PATIENCE, lambda: subprocess.run(remove).returncode == 0)
-            move.exits(0)
-        assert not differences(first, valkey)

@@ -15,7 +15,7 @@ from tests.harness.project import PICCOLO, ROOT, RUST_VERSION, TARGET, VERSION
 
 HELM = TARGET / "tools/helm/bin/helm"
 CHART = ROOT / "deploy/helm/piccolo"
-RELEASES = ["0.4.0", "0.5.0", "0.6.0"]
+RELEASES = ["0.4.0", "0.5.0", "0.6.0", "0.7.0"]
 BACKUP = "backup.location=s3://bucket/db/,backup.existingSecret=s3"
 MONITORING = "monitoring.serviceMonitor=true,monitoring.rules=true,monitoring.dashboards=true"
 SECURED = "tls.enabled=true,users.shop=~shop:* +@all -@dangerous,networkPolicy.enabled=true"
@@ -45,8 +45,8 @@ def test_lint_finds_nothing(values: str) -> None:
     assert result.returncode == 0, result.stdout
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_the_compatible_release_becomes_a_variable(release: str) -> None:
+def test_the_compatible_release_becomes_a_variable() -> None:
+    release = RELEASES[-1]
     variable = json.dumps({"name": "PICCOLO_COMPATIBLE_WITH", "value": release})
     assert variable in json.dumps(render(f"compatibleWith={release}"))
     assert "COMPATIBLE" not in json.dumps(render())
@@ -60,8 +60,8 @@ def test_the_cluster_name_reaches_the_nodes_and_the_gateways() -> None:
     assert "CLUSTER_NAME" not in json.dumps(render())
 
 
-def test_a_cache_can_stay_compatible_with_0_6_0() -> None:
-    objects = json.dumps(render("cache=true,compatibleWith=0.6.0"))
+def test_a_cache_can_stay_compatible_with_0_7_0() -> None:
+    objects = json.dumps(render("cache=true,compatibleWith=0.7.0"))
     assert "--cache" in objects and "PICCOLO_COMPATIBLE_WITH" in objects
 
 
@@ -87,7 +87,9 @@ def test_the_container_files_have_the_versions_of_the_project() -> None:
         ("settings.sync=always,persistence.enabled=false", "needs persistence"),
         ("cache=true,settings.replicas=3", "remove settings.replicas"),
         ("cache=true,settings.sync=always", "remove settings.sync"),
-        ("cache=true,compatibleWith=0.5.0", "remove compatibleWith"),
+        ("compatibleWith=0.4.0", "finish the upgrade to 0.7.0"),
+        ("cache=true,compatibleWith=0.6.0", "finish the upgrade to 0.7.0"),
+        ("compatibleWith=0.8.0", "must be 0.7.0"),
         ("cache=true,localReads=true", "remove localReads"),
         ("localReads=on", "/localReads"),
         ("clusterName=caf\u00e9", "/clusterName"),

@@ -148,17 +148,6 @@ def test_appendonly_at_run_time_keeps_redis_from_starting_empty(tmp_path: Path) 
     assert count_keys(tmp_path, SERVERS["redis-7.0"]) == b"1"
 
 
-@pytest.mark.parametrize(("release", "how"), [("0.5.0", "SIGTERM"), ("0.6.0", "SHUTDOWN NOSAVE")])
-def test_a_compatible_node_leaves_no_aof_with_data(tmp_path: Path, release: str, how: str) -> None:
-    """Those releases would take it for that of Redis, and refuse to start."""
-    with running(tmp_path, *APPENDS):
-        pass
-    with running(tmp_path, *APPENDS, "--piccolo-compatible-with", release) as ours:
-        ours.stop(how)
-    assert [it.stat().st_size for it in tmp_path.rglob("appendonly.*")] == [0]
-    assert count_keys(tmp_path, SERVERS["redis-7.0"]) is None
-
-
 def test_a_save_as_root_keeps_the_owner(tmp_path: Path) -> None:
     (dump := tmp_path / "dump.rdb").write_bytes(OLD_FILE)
     os.chown(dump, NOBODY, NOBODY)

@@ -2,14 +2,12 @@
 
 import contextlib
 import itertools
-import os
 import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.harness import nodes
 from tests.harness.nodes import Node
 from tests.harness.waiting import PATIENCE, until
 from tests.suites.rest.events import Event, stream, watching
@@ -216,13 +214,3 @@ def test_only_a_subscription_takes_the_read_token_in_its_url(node: Node) -> None
         paths = [f"/v1/channels?name=a&for=1ms&token={token}" for token in ("reader", "secret", "")]
         assert [rest.ask("GET", path, Authorization="").status for path in paths] == [200, 401, 401]
         assert rest.ask("POST", "/v1/channels/a?token=reader", "", Authorization="").status == 401
-
-
-@pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
-def test_a_released_node_without_channels_is_a_bad_gateway() -> None:
-    if os.environ["PICCOLO_RELEASED_VERSION"] not in ("0.1.0", "0.2.0"):
-        pytest.skip("this release has channels")
-    program, flags = os.environ["PICCOLO_RELEASED"], ["--shards=1", "--pin=off"]
-    with nodes.cluster(program, 1, flags) as (node,), Gateway(node) as rest:
-        assert rest.ask("POST", "/v1/channels/a", "").status == 502
-        assert rest.ask("GET", "/v1/channels?name=a").status == 502

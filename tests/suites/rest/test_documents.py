@@ -348,15 +348,6 @@ def test_a_page_of_an_allowed_origin_may_patch(node: Node) -> None:
         assert "accept-patch" in answer.headers["Access-Control-Expose-Headers"]
 
 
-def test_a_cluster_without_documents_advises_an_upgrade() -> None:
-    with cluster(1, "--compatible-with=0.4.0") as (node,), Gateway(node) as rest:
-        rest.put("k", "kept")
-        line = {"key": "k", "document": 1}
-        for answer in (read(rest), put(rest, 1), rest.ask("POST", "/v1/bulk", line)):
-            assert answer.status == 502 and "upgrade every node" in answer.json["detail"]
-        assert rest.get("k").body == b"kept"
-
-
 def test_the_commands_refuse_wrong_options_and_transactions(node: Node) -> None:
     redis = node.connect()
     for options in ("IFMATCH", "IFMATCH 1,x", "IFMATCH * IFMATCH *", "PX 1 PERSIST", "PX 0", "NX"):

@@ -2,12 +2,9 @@
 
 import http.client
 import json
-import os
 
 import pytest
 
-from tests.harness import nodes
-from tests.suites.rest.gateway import Gateway
 from tests.suites.rest.test_collections import FAR, MANY, fill, held
 from tests.suites.rest.users import add_user, basic
 
@@ -63,17 +60,3 @@ def test_an_export_that_may_not_read_the_times_aborts_only_if_there_are_any(rest
     import_fields(rest, ["f", "v", FAR])
     with pytest.raises((http.client.IncompleteRead, http.client.RemoteDisconnected)):
         rest.ask("GET", "/v1/bulk", **basic("ada"))
-
-
-@pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
-def test_a_released_node_transfers_hashes_and_refuses_times():
-    if os.environ["PICCOLO_RELEASED_VERSION"] not in ("0.1.0", "0.2.0"):
-        pytest.skip("this release has expiring fields")
-    program, flags = os.environ["PICCOLO_RELEASED"], ["--shards=1", "--pin=off"]
-    with nodes.cluster(program, 1, flags) as (node,), Gateway(node) as rest:
-        if b"hset" not in node.connect().call("COMMAND", "LIST"):
-            pytest.skip("this release has no hashes")
-        assert import_fields(rest, ["f", "v"]).status == 200
-        assert "HPEXPIREAT" in import_fields(rest, ["new", "v", FAR]).json["detail"]
-        assert rest.ask("GET", "/v1/bulk").body == PLAIN
-        assert rest.ask("GET", "/v1/hash/k").json == {"f": "v"}

@@ -1,9 +1,6 @@
 """PICCOLO.GETMETA and PICCOLO.SETWITHMETA, with the gateway that shows the metadata as headers."""
 
-import pytest
-
 from tests.harness.nodes import Node
-from tests.harness.resp import Refused
 from tests.suites.rest.gateway import Gateway, cluster
 
 
@@ -29,17 +26,8 @@ def test_metadata_that_is_no_header_is_kept_but_not_sent(node: Node, rest: Gatew
     assert redis.call("PICCOLO.GETMETA", "k") == metadata
 
 
-def test_a_cluster_that_is_compatible_with_0_6_has_both_commands() -> None:
-    with cluster(1, "--compatible-with=0.6.0") as (node,):
+def test_a_cluster_that_is_compatible_with_0_7_has_both_commands() -> None:
+    with cluster(1, "--compatible-with=0.7.0") as (node,):
         redis = node.connect()
         redis.call("PICCOLO.SETWITHMETA", "k", "v", "a/b")
         assert redis.call("PICCOLO.GETMETA", "k") == b"a/b"
-
-
-def test_a_cluster_that_is_compatible_with_0_5_refuses_both_commands() -> None:
-    with cluster(1, "--compatible-with=0.5.0") as (node,):
-        redis = node.connect()
-        for line in ("PICCOLO.GETMETA k", "PICCOLO.SETWITHMETA k v a/b"):
-            with pytest.raises(Refused, match=r"ERR .*upgrade every node"):
-                redis.call(*line.split())
-        assert redis.call("EXISTS", "k") == b"0"

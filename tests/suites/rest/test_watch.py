@@ -152,13 +152,6 @@ def test_a_node_that_is_away_is_logged_once_and_its_lost_keys_are_a_reset(capfd)
     assert log.count("Connection refused") == log.count("reachable again") == 1, log
 
 
-def is_named_as_too_old(_node, _newcomer, rest, events):
-    for problem in (next(events).data, rest.ask("GET", "/v1/watch").json):
-        assert problem["status"] == 502 and "newcomer runs a version" in problem["detail"]
-    assert rest.ask("POST", "/v1/db/1", ["SET", "k", "v"]).status == 502
-    assert rest.get("k").status == 404
-
-
 def is_watched_and_has_databases(node, newcomer, rest, events):
     nodes.settle([node, newcomer])
     keys = [f"k{number}" for number in range(100)]
@@ -171,14 +164,8 @@ def is_watched_and_has_databases(node, newcomer, rest, events):
 
 
 @pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
-def test_a_released_node_that_joins_is_watched_or_named():
-    # The program cannot tell us: release 0.2.0 reports itself as 0.1.0.
-    is_too_old = os.environ["PICCOLO_RELEASED_VERSION"] == "0.1.0"
-    check = is_named_as_too_old if is_too_old else is_watched_and_has_databases
-    no_groups = "--key-groups=none"
-    with cluster(1, no_groups) as (node,), Gateway(node) as rest, watching(rest) as events:
-        unknown = (no_groups, nodes.UNPACED) if is_too_old else (no_groups,)
-        words = [word for word in node.program[1:] if word not in unknown]
-        node.program = [os.environ["PICCOLO_RELEASED"], *words]
+def test_a_released_node_that_joins_is_watched():
+    with cluster(1) as (node,), Gateway(node) as rest, watching(rest) as events:
+        node.program = [os.environ["PICCOLO_RELEASED"], *node.program[1:]]
         with nodes.joining(node) as newcomer:
-            check(node, newcomer, rest, events)
+            is_watched_and_has_databases(node, newcomer, rest, events)

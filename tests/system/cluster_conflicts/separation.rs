@@ -63,7 +63,7 @@ mod upgrade {
 
     #[test]
     #[ignore = "needs a released node in PICCOLO_RELEASED"]
-    fn released_nodes_and_named_nodes_join_each_other() {
+    fn released_nodes_without_a_name_and_named_nodes_join_each_other() {
         let released = PathBuf::from(env::var_os("PICCOLO_RELEASED").expect("the released node"));
         let start_released = |node: &mut Node| node.set_program(&released);
         let mut cluster =
@@ -75,7 +75,6 @@ mod upgrade {
         old.start();
         old.wait_ready();
         assert_refused(&cluster, &cluster.seeds(), "--requirepass=staging", "shares no password");
-        assert_refused(&cluster, &old.peer.to_string(), "--cluster-name=staging", "cluster name");
     }
 }
 
