@@ -40,6 +40,7 @@ fn nodes_with_members_directories_are_upgraded_under_load_without_an_error() {
     assert_upgrade_under_load(start_released_in("upgrade-members-load", "--members-dir", &[]));
 }
 
+/// Each node gets its default data directory in the upgrade.
 #[test]
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn nodes_without_directories_are_upgraded_under_load_without_an_error() {
@@ -52,7 +53,7 @@ fn nodes_without_directories_are_upgraded_under_load_without_an_error() {
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn a_crash_and_a_return_to_the_release_during_an_upgrade_lose_nothing() {
     let _cpu = cpu::reserve();
-    let mut cluster = start_released("upgrade");
+    let mut cluster = start_released_in("upgrade", "--members-dir", &[]);
     write_tagged(&mut cluster.nodes[0].connect());
     let mut verify = verify(&cluster, "upgrade", &[]);
     wait_for_keys(&cluster, 2000 + TAGGED as i64);
@@ -133,9 +134,8 @@ fn an_outage_with_all_nodes_upgraded_loses_nothing() {
 fn a_cluster_with_a_key_is_upgraded_and_takes_a_released_node_back() {
     let file = key_file("upgrade-key", OLD_KEY);
     let flags = ["--cluster-key", file.to_str().unwrap()];
-    let mut cluster =
-        Cluster::start_with("upgrade-key", 2, &flags, |node| node.set_program(&released()));
-    for (at, program) in [(0, piccolo()), (1, piccolo()), (0, released())] {
+    let mut cluster = start_released_in("upgrade-key", "--members-dir", &flags);
+    for (at, program) in [(0, piccolo()), (1, piccolo()), (2, piccolo()), (0, released())] {
         restart_as(&mut cluster, at, &program);
         for node in &cluster.nodes {
             let metrics = node.admin.get("/metrics").unwrap().1;
