@@ -210,6 +210,21 @@ groups:
           node: "{{ $labels.instance }}"
           runbook_url: >-
             {{ or $externalLabels.piccolo_manual "docs" }}/operations/alerts.md#piccolocopiesmissing
+      # A present fault also costs the ability to survive another, but has its own alerts.
+      - alert: PiccoloLossNotSurvived
+        expr: >-
+          min by (job, domain) (piccolo_cluster_survives_loss) == 0
+          unless on (job) piccolo_cluster_state > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The loss of one {{ $labels.domain }} may stop the cluster: see `piccolo status`"
+          reported_by: >-
+            {{ $query := printf `piccolo_cluster_survives_loss{job=%q, domain=%q} == 0` $labels.job
+            $labels.domain }}{{ range $at, $it := query $query | sortByLabel "instance" }}{{ if $at
+            }}, {{ end }}{{ $it.Labels.instance }}{{ end }}
+          runbook_url: >-
+            {{ or $externalLabels.piccolo_manual "docs" }}/operations/alerts.md#piccololossnotsurvived
       - alert: PiccoloAlmostFull
         expr: >-
           piccolo_memory_used_bytes / (piccolo_memory_limit_bytes > 0) > 0.9

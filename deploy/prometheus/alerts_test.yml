@@ -94,6 +94,31 @@ tests:
               reported_by: a
               runbook_url: docs/operations/alerts.md#piccolonoleader
 
+  # A lasting risk fires. A rollout that passes through it does not, nor does a present fault.
+  - interval: 1m
+    input_series:
+      - series: 'piccolo_cluster_survives_loss{job="lasting", instance="a", domain="node"}'
+        values: 1x12
+      - series: 'piccolo_cluster_survives_loss{job="lasting", instance="a", domain="zone"}'
+        values: 0x12
+      - series: 'piccolo_cluster_survives_loss{job="lasting", instance="b", domain="zone"}'
+        values: 0x12
+      - series: 'piccolo_cluster_survives_loss{job="once", instance="c", domain="zone"}'
+        values: 0x5 1 0x5
+      - series: 'piccolo_cluster_survives_loss{job="fault", instance="d", domain="node"}'
+        values: 0x12
+      - {series: 'piccolo_cluster_state{job="lasting", instance="a"}', values: 0x12}
+      - {series: 'piccolo_cluster_state{job="fault", instance="d"}', values: 1x12}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: PiccoloLossNotSurvived
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lasting, domain: zone}
+            exp_annotations:
+              summary: "The loss of one zone may stop the cluster: see `piccolo status`"
+              reported_by: a, b
+              runbook_url: docs/operations/alerts.md#piccololossnotsurvived
+
   # Lasting faults fire. A failover and a WAL replay do not.
   - interval: 1m
     input_series:

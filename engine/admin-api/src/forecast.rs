@@ -62,6 +62,12 @@ pub struct Survival {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Loss {
+    /// Whether every slot would be served. Release 0.7.0 does not report it.
+    #[serde(default)]
+    pub is_survived: bool,
+    /// Whether the cluster is laid out for that, unlike one with a single zone or without failover.
+    #[serde(default)]
+    pub should_be_survived: bool,
     /// Whether every slot would keep a majority of its replicas.
     pub keeps_majorities: bool,
     /// Whether the remaining nodes would be a quorum of the members.

@@ -8,6 +8,7 @@
 //! * [`forecast`]: what would happen if members left or failed.
 //! * [`locator`]: the key groups and single-slot databases.
 //! * [`verdict`]: OK, DEGRADED or DOWN, with advice.
+//! * [`summary`]: the first line of a status.
 //! * [`service`]: whether a node can serve clients, and which writes fail.
 //! * [`recovery`]: what is lost if the dead members are removed after a quorum loss.
 //! * [`refusal`]: nodes that are refused their names.
@@ -41,6 +42,7 @@ pub mod settings;
 pub mod shortage;
 pub mod slow_node;
 pub mod status;
+pub mod summary;
 mod token;
 pub mod verdict;
 

@@ -375,7 +375,7 @@ pub(crate) fn first_few(findings: impl Iterator<Item = Finding>, predicate: &str
     findings
 }
 
-fn format_n_slots_have(count: u32) -> String {
+pub(crate) fn format_n_slots_have(count: u32) -> String {
     count_phrase(count as usize, "slot has", "slots have")
 }
 

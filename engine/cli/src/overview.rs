@@ -11,6 +11,7 @@ use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
 use piccolo_admin_api::ring::RingReply;
 use piccolo_admin_api::service::ServiceStatus;
 use piccolo_admin_api::status::{MemberState, NodeHealth, Status};
+use piccolo_admin_api::summary::Summary;
 use piccolo_admin_api::verdict::{Grade, Verdict};
 use piccolo_schema::ids::Slot;
 use serde::Serialize;
@@ -24,6 +25,8 @@ pub(super) struct ClusterOverview {
     /// The health grade (OK, degraded or down), and the findings behind it.
     #[serde(flatten)]
     pub(super) verdict: Verdict,
+    #[serde(skip)]
+    summary: Summary,
     /// The queried node's reply to `GET /v1/cluster`.
     #[serde(flatten)]
     pub(super) cluster: ClusterReply,
@@ -68,8 +71,10 @@ impl ClusterOverview {
             None => infer_changes(flags, &mut reply, &mut members)?,
         };
         let is_needed = reply.is_capacity_low();
+        let verdict = reply.detailed_verdict(&members, changes);
         Ok(Self {
-            verdict: reply.detailed_verdict(&members, changes),
+            summary: Summary::of(&verdict, &reply, &members),
+            verdict,
             slots_served: u32::from(Slot::COUNT) - reply.slots_unreadable(),
             cluster: reply.cluster,
             service: reply.service,
@@ -97,22 +102,19 @@ impl ClusterOverview {
         members.map(|it| (it, self.cluster.nodes.iter().find(|node| node.name == it.status.name)))
     }
 
-    /// The grade with the most urgent finding, then each other finding on its own line.
+    /// The grade with the headline, then each other finding on its own line.
     pub(super) fn format_grade_and_findings(&self, colored: bool) -> String {
-        let mut texts =
-            self.verdict.findings.iter().map(|it| with_connection_flags(&it.text, &self.flags));
-        let (word, color, first) = match self.verdict.state {
-            Grade::Ok if texts.len() == 0 => ("OK", 32, Some("all is well".to_owned())),
-            Grade::Ok if self.cluster.copies == 2 => {
-                ("OK", 33, texts.next().map(|it| format!("every key is served, but {it}")))
-            }
-            Grade::Ok => ("OK", 32, Some("every key is served".to_owned())),
-            Grade::Degraded => ("DEGRADED", 33, texts.next()),
-            Grade::Down => ("DOWN", 31, texts.next()),
+        let Summary { headline, details, is_warning } = &self.summary;
+        let (word, color) = match self.verdict.state {
+            Grade::Ok => ("OK", if *is_warning { 33 } else { 32 }),
+            Grade::Degraded => ("DEGRADED", 33),
+            Grade::Down => ("DOWN", 31),
         };
         let word = if colored { format!("\x1b[1;{color}m{word}\x1b[0m") } else { word.into() };
-        let head = format!("{word}: {}", first.unwrap_or_default());
-        texts.fold(head, |lines, text| lines + "\n* " + &text)
+        let headline = if *is_warning || !details.is_empty() { headline } else { "all is well" };
+        let head = format!("{word}: {}", with_connection_flags(headline, &self.flags));
+        let details = details.iter().map(|text| with_connection_flags(text, &self.flags));
+        details.fold(head, |lines, text| lines + "\n* " + &text)
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod growth;
 mod leave;
+mod outlook;
 mod survival;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,6 +4,7 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use piccolo_admin_api::changes::DetailedMember;
 use piccolo_admin_api::health::ExtendedClusterReply;
 use piccolo_admin_api::status::SlotRangeStatus;
+use piccolo_admin_api::summary::Summary;
 use piccolo_admin_api::verdict::Verdict;
 use piccolo_schema::ids::Slot;
 use serde::Serialize;
@@ -37,6 +38,7 @@ pub(super) struct ClusterWithOverview<'a> {
 #[derive(Serialize)]
 struct Overview<'a> {
     health: Verdict,
+    summary: Summary,
     members: Vec<DetailedMember>,
     slots: &'a [SlotRangeStatus],
     slots_served: u32,
@@ -52,8 +54,12 @@ impl<'a> ClusterWithOverview<'a> {
         events: Vec<Event>,
     ) -> Self {
         let health = cluster.detailed_verdict(&members, cluster.changes(&members));
+        let summary = Summary::of(&health, &cluster, &members);
         let slots_served = u32::from(Slot::COUNT) - cluster.slots_unreadable();
-        Self { cluster, overview: Overview { health, members, slots, slots_served, events } }
+        Self {
+            cluster,
+            overview: Overview { health, summary, members, slots, slots_served, events },
+        }
     }
 }
 

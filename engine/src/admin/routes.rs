@@ -14,7 +14,6 @@ use piccolo_admin_api::{AWAIT_LEAVE_OUTCOME_QUERY, FORCE_REMOVAL_QUERY, ring};
 use piccolo_core::node::Handovers;
 use piccolo_http::{percent, query};
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 use serde_json::json;
 
@@ -218,9 +217,7 @@ fn handle_cluster(
         (query == Some(page::OVERVIEW_QUERY)).then(|| diagnostics.listed_members(status));
     let mut reply = diagnostics.into_cluster_reply(status);
     let is_needed = reply.is_capacity_low();
-    // The forecast assumes that every slot has a quorum now.
-    let is_served = reply.cluster.slots_served() == u32::from(Slot::COUNT);
-    reply.survival = forecast.survival().filter(|it| is_served || !it.node.keeps_majorities);
+    reply.survival = forecast.outlook(&reply.cluster);
     reply.growth = forecast.growth().map(|growth| Growth { is_needed, ..growth });
     reply.hints.extend(metrics.hints());
     let Some(members) = overview_members else { return json(StatusCode::OK, &reply) };

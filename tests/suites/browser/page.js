@@ -91,7 +91,7 @@ async function fitsAndAgreesWithStatus(page, name) {
     state,
     served,
     findings: findings.filter((text) => !/^(Every key is served|Hint|Leaders are)/.test(text))
-      .map((text) => text.replace(/(?<!node-)\b\d+/g, "N")),
+      .map((text) => text.replace(/; also, .*/, "").replace(/(?<!node-)\b\d+/g, "N")),
     members: members.map((it) => [it.name, it.state, Math.round(parseFloat(it.led) || 0)]),
   });
   let screen, status;

@@ -6,6 +6,7 @@ use piccolo_admin_api::cache::CacheStatus;
 use piccolo_admin_api::changes::{DetailedMember, MemberDetails};
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::{Difference, VERSION};
+use piccolo_admin_api::forecast::Survival;
 use piccolo_admin_api::health::{ExtendedClusterReply, MovesReply};
 use piccolo_admin_api::leaders::{Home, HomeReason};
 use piccolo_admin_api::status::{MemberState, Status};
@@ -25,6 +26,7 @@ use prometheus::proto::MetricFamily;
 use super::families::{Families, MICROS_PER_SECOND};
 use super::process::add_process_metrics;
 use super::tls::add_tls_metrics;
+use crate::admin::forecast::Forecast;
 use crate::admin::view::View;
 use crate::tls::NodeTls;
 
@@ -82,7 +84,9 @@ impl NodeCollector {
         let help = "Running nodes that are refused their names because of their data directories.";
         out.gauge("piccolo_gossip_refused_nodes", help).set(diagnostics.refused_nodes.len() as u64);
         add_member_metrics(&diagnostics.listed_members(&status), &mut out);
+        let forecast = Forecast::of(&status, &diagnostics).without_memory_limits();
         let (verdict, reply) = diagnostics.into_verdict(&status, None);
+        add_survival_metrics(forecast.outlook(&reply.cluster).unwrap_or_default(), &mut out);
         add_verdict_metrics(&status, verdict.state, &reply, &mut out);
         add_tls_metrics(&self.tls, &mut out);
         add_process_metrics(&mut out);
@@ -141,6 +145,15 @@ fn add_verdict_metrics(
     out.gauge("piccolo_cluster_links_down", help).set(status.links_down.len() as u64);
     let help = "1 if slots await a migration or a replica and none makes progress, else 0.";
     out.gauge("piccolo_migration_stalled", help).set(reply.service.are_moves_stalled.into());
+}
+
+fn add_survival_metrics(Survival { node, worker, zone, .. }: Survival, out: &mut Families) {
+    let losses = [("node", Some(node)), ("worker", worker), ("zone", zone)];
+    let samples = losses.into_iter().filter_map(|(domain, loss)| {
+        loss.filter(|it| it.should_be_survived).map(|it| (domain, it.is_survived.into()))
+    });
+    let help = "1 if every slot would be served after the loss of any one node, worker or zone.";
+    out.gauge("piccolo_cluster_survives_loss", help).set_by("domain", samples);
 }
 
 fn add_cache_metrics(cache: Option<&CacheStatus>, shards: &[SharedCounters], out: &mut Families) {

@@ -92,8 +92,19 @@ fn status() -> Status {
     }
 }
 
+fn served_cluster(zones: &str) -> Status {
+    let mut status = crate::admin::forecast::tests::cluster(zones, 10);
+    status.slots[0].leader = Some("n0".into());
+    status.slots[1].leader = Some("n1".into());
+    status
+}
+
 fn text(shared: &Arc<[SharedCounters]>) -> String {
-    let view = Arc::new(View::new(status()));
+    text_with(status(), shared)
+}
+
+fn text_with(status: Status, shared: &Arc<[SharedCounters]>) -> String {
+    let view = Arc::new(View::new(status));
     let reply = Metrics::new(view, shared.clone()).reply(&HeaderMap::new());
     assert_eq!(reply.headers()["content-type"], "text/plain; version=0.0.4");
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -105,6 +116,18 @@ fn text(shared: &Arc<[SharedCounters]>) -> String {
 fn assert_has(text: &str, lines: &[&str]) {
     for line in lines {
         assert!(text.lines().any(|other| other == *line), "no line {line:?} in:\n{text}");
+    }
+}
+
+#[test]
+fn survival_is_exported_for_the_losses_that_a_cluster_should_survive() {
+    for (zones, zone) in [("abc", Some(1)), ("aab", Some(0)), ("abc-", Some(0)), ("aaa", None)] {
+        let text = text_with(served_cluster(zones), &[SharedCounters::default()].into());
+        let samples =
+            text.lines().filter_map(|it| it.strip_prefix("piccolo_cluster_survives_loss"));
+        let zone = zone.map(|value| format!("{{domain=\"zone\"}} {value}"));
+        let expected = ["{domain=\"node\"} 1"].into_iter().chain(zone.as_deref());
+        assert!(samples.eq(expected), "{zones}: {text}");
     }
 }
 
@@ -273,12 +296,13 @@ fn the_status_of_the_reactor_is_exported() {
 fn exported() -> BTreeMap<String, (String, BTreeSet<String>)> {
     let mut test_shard = TestShard::new();
     test_shard.client_sends_text("PING\r\n");
-    let text = text(&test_shard.shared);
+    // Only a node in a cluster has forecasts.
+    let text = text_with(served_cluster("abc"), &test_shard.shared) + &text(&test_shard.shared);
     let mut families: BTreeMap<String, (String, BTreeSet<String>)> = BTreeMap::new();
     for line in text.lines() {
         if let Some(typed) = line.strip_prefix("# TYPE ") {
             let (name, kind) = typed.split_once(' ').unwrap();
-            families.insert(name.into(), (kind.into(), BTreeSet::new()));
+            families.entry(name.into()).or_insert_with(|| (kind.into(), BTreeSet::new()));
         } else if let Some((name, labels)) = line.split_once('{') {
             let name = name.strip_suffix("_bucket").unwrap_or(name);
             let names = labels.split("\",").filter_map(|label| label.split_once('='));

@@ -25,6 +25,7 @@ interface Problem {
 
 interface Overview {
   health: Verdict;
+  summary: Summary;
   members: MemberStatus[];
   slots: SlotRangeStatus[];
   slots_served: number;
@@ -155,6 +156,11 @@ type Grade = "OK" | "DEGRADED" | "DOWN";
 interface Verdict {
   state: Grade;
   findings: { state: Grade; text: string }[];
+}
+
+interface Summary {
+  headline: string;
+  details: string[];
 }
 
 /** `Event` in Rust; the DOM has taken that name. */

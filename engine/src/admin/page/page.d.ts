@@ -39,6 +39,7 @@ interface Replies {
 /** What the panels draw. */
 interface Survey extends Omit<Replies, "overview"> {
   health: Verdict;
+  summary: Summary;
   members: Member[];
   /** The number of slots that can be read. */
   served: number;

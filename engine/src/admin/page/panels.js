@@ -39,15 +39,17 @@ const HOME_REASONS = new Map([
 ]);
 
 /** @type {(seen: Survey) => void} */
-function drawHealth({ cluster, health }) {
-  const texts = health.findings.map((finding) => finding.text);
+function drawHealth({ cluster, health, summary: { headline, details } }) {
+  // Any other headline may begin with a node's name, whose case matters.
+  const sentence = `${headline.charAt(0).toUpperCase()}${headline.slice(1)}.`;
+  const texts = [health.state === "OK" ? sentence : headline, ...details];
   texts.push(...cluster.security_warnings.map((warning) => `Unprotected: ${warning}`));
   texts.push(...(cluster.hints ?? []).map((hint) => `Hint: ${hint}`));
   if (cluster.home) {
     const reason = HOME_REASONS.get(cluster.home.reason) ?? "that saves round trips";
     texts.push(`Leaders are gathered on ${cluster.home.node}, because ${reason}.`);
   }
-  drawVerdict(health.state, health.state === "OK" ? ["Every key is served.", ...texts] : texts);
+  drawVerdict(health.state, texts);
   const id = cluster.cluster?.slice(0, 8) ?? "not found yet";
   show("origin", `${cluster.cache ? "Cache" : "Cluster"} ${id}, as ${cluster.seen_by} sees it`);
   // An outage leaves nothing to forecast.

@@ -19,7 +19,7 @@ const MEMBER_EVENT =
  * @returns {Survey}
  */
 function surveyOf({ cluster, overview, ring, activity, slowlog }, before, at) {
-  const { health, slots: present, slots_served: served } = overview;
+  const { health, summary, slots: present, slots_served: served } = overview;
   const next = ring.ranges.map((range) => ({ ...range, leader: range.owners[0] }));
   const members = overview.members.filter(({ state }) => state !== "left")
     .map((member) => memberOf(member, cluster, next));
@@ -30,7 +30,9 @@ function surveyOf({ cluster, overview, ring, activity, slowlog }, before, at) {
   if (isUnsettled && events[latest]?.text === NO_SLOTS_LEFT) events.splice(latest, 1);
   // Only leaders count keys.
   const keys = served === SLOTS ? sum(cluster.nodes, (node) => node.keys) : null;
-  return { cluster, health, members, served, keys, ring, present, next, events, activity, slowlog };
+  return {
+    cluster, health, summary, members, served, keys, ring, present, next, events, activity, slowlog,
+  };
 }
 
 /** @type {(member: Member) => boolean} */

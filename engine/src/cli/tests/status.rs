@@ -12,6 +12,7 @@ use piccolo_schema::locator::{KeyGroups, Locator, SingleSlotDatabases};
 
 use super::{changing_node, healthy, node, query_flags, shown, unreplicated};
 use crate::admin::Diagnostics;
+use crate::admin::forecast::tests::cluster;
 
 /// The exit code and the text.
 fn run_status(status: Status, output: Output, check: bool, colored: bool) -> (u8, String) {
@@ -75,6 +76,49 @@ fn each_state_has_its_word_and_its_exit_code() {
         founding,
         4,
         "DOWN: anna has found no cluster: bootstrap needs 3 nodes (--expect), and it sees ben;",
+    );
+}
+
+#[test]
+fn the_first_line_names_the_risks_that_the_state_does_not_show() {
+    let first_line = |zones, change: fn(&mut Status, &mut Diagnostics)| {
+        let mut status = Status { ready: true, ..cluster(zones, 10) };
+        (status.slots[0].leader, status.slots[1].leader) = (Some("n0".into()), Some("n1".into()));
+        let mut diagnostics = Diagnostics { changes: Some(CURRENT), ..Diagnostics::default() };
+        change(&mut status, &mut diagnostics);
+        let (address, _handle, _requests, view) = changing_node(status);
+        view.publish_diagnostics(diagnostics);
+        let flags = StatusFlags { ask: query_flags(&address, Output::Table), check: true };
+        let mut out = Vec::new();
+        let code = run(&flags, false, &mut out).unwrap();
+        format!("{code} {}", String::from_utf8(out).unwrap().lines().next().unwrap())
+    };
+    for zones in ["---", "aaa", "abc"] {
+        assert_eq!(first_line(zones, |_, _| {}), "0 OK: all is well");
+    }
+    assert_eq!(
+        first_line("aab", |_, _| {}),
+        "0 OK: every key is served, but the cluster would not survive a zone's loss"
+    );
+    assert_eq!(
+        first_line("abc-", |_, _| {}),
+        "0 OK: every key is served, but n3 has no --zone, while other nodes have one"
+    );
+    assert_eq!(
+        first_line("---", |it, _| {
+            (it.nodes[0].slots_short_of_copies, it.nodes[0].moves.slots_left) = (3, 3);
+        }),
+        "0 OK: every key is served, but 3 slots lack replicas"
+    );
+    assert_eq!(
+        first_line("---", |_, it| it.service.lost_writes = vec!["n1".into()]),
+        "0 OK: acknowledged writes may have been lost"
+    );
+    assert_eq!(
+        first_line("---", |status, it| {
+            (status.nodes[1].loading, it.service.lost_writes) = (true, vec!["n1".into()]);
+        }),
+        "3 DEGRADED: n1 is replaying its WAL; also, acknowledged writes may have been lost"
     );
 }
 
@@ -201,7 +245,8 @@ fn a_stopped_member_is_expected_back() {
     restarting.slots[0].leader = Some("anna".into());
     (restarting.nodes[0].slots_led, restarting.nodes[0].slots_short_of_copies) = (16384, 16384);
     let text = status_text(restarting);
-    let first_line = "DEGRADED: ben is stopped, and expected to restart within --down-grace\n";
+    let first_line = "DEGRADED: ben is stopped, and expected to restart within --down-grace; \
+                      also, 16384 slots lack replicas\n";
     assert!(text.starts_with(first_line), "{text}");
     let awaited = "than the 2 configured: more are created once ben is back, or others join\n";
     assert!(text.contains(awaited), "{text}");
@@ -259,7 +304,8 @@ fn migrations_replicas_and_memory_are_shown_in_numbers() {
          add a node, or lower --replicas",
         "* rebalancing is paused until `piccolo moves resume --admin ADDR`",
         "DEGRADED: ben uses 100 % of its --max-memory, and refuses writes at 100: raise it, add \
-         nodes if \"capacity\" advises it, delete keys, or set --evict",
+         nodes if \"capacity\" advises it, delete keys, or set --evict; also, 1 slot lacks a \
+         replica",
         "moves    10 of 40 slots moved, 5.0 MiB sent; paused (`piccolo moves resume`)",
     ] {
         assert!(text.lines().any(|other| other == line), "no {line:?} in {text}");
@@ -463,7 +509,8 @@ fn a_member_that_has_not_reported_yet_is_no_reason_to_add_a_node() {
         status.nodes.remove(1);
         status.nodes[0].slots_short_of_copies = 8192;
     });
-    assert!(text.starts_with("DEGRADED: ben has restarted, and is catching up\n"), "{text}");
+    let first = "DEGRADED: ben has restarted, and is catching up; also, 8192 slots lack replicas\n";
+    assert!(text.starts_with(first), "{text}");
     assert!(!text.contains("--replicas"), "{text}");
 }
 
