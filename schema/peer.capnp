@@ -416,6 +416,7 @@ struct CommitStep {
       records @15 :Data;   # without keys; empty after the last page
     }
     keepLocks @16 :List(ChannelName); # the channels of the attempt's messages (feature bit 59)
+    releaseUnconfirmed @17 :Void; # ends `keepLocks`; the messages may be lost (feature bit 60)
   }
 }
 

@@ -24,7 +24,7 @@ use capnp::message::{Builder, HeapAllocator, Reader, ReaderOptions};
 use capnp::serialize::{self, BufferSegments};
 
 use crate::database::Database;
-use crate::features::{PARALLEL_COMMIT, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7};
+use crate::features::{PARALLEL_COMMIT, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8};
 use crate::ids::{Era, NodeId, Slot};
 use crate::peer_capnp::shard_message as wire;
 pub use blocked_clients::BlockedClients;
@@ -204,6 +204,7 @@ impl ShardMessage {
             | Self::CommitStep(_, CommitStep::KeepLocks(_))
             | Self::MissedMessages { .. }
             | Self::MissedEvents(_) => RELEASE_0_7,
+            Self::CommitStep(_, CommitStep::ReleaseUnconfirmed) => RELEASE_0_8,
             Self::CommitStep(..) => PARALLEL_COMMIT,
         }
     }
@@ -425,6 +426,7 @@ mod tests {
         let (channels, age) = (vec![channel(true), channel(false)], Duration::from_micros(9));
         for message in [
             ShardMessage::CommitStep([1; 26], CommitStep::KeepLocks(channels.clone())),
+            ShardMessage::CommitStep([1; 26], CommitStep::ReleaseUnconfirmed),
             ShardMessage::MissedMessages { channels, age },
             ShardMessage::MissedEvents(age),
             ShardMessage::CommitStep(

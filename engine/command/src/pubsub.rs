@@ -189,6 +189,11 @@ impl UncommittedMessages {
         self.messages.is_empty()
     }
 
+    /// The messages so far.
+    pub fn messages(&self) -> &[Message] {
+        &self.messages
+    }
+
     /// Removes and returns the messages.
     pub fn take(&mut self) -> Vec<Message> {
         self.bytes = 0;

@@ -486,6 +486,7 @@ impl Shard {
         slots.rebind_new_instances(env, &before);
         slots.update_rename_support(&env.context);
         slots.scripts.published.is_refused = !env.context.members.supports(MESSAGING);
+        slots.marker_writer.on_members_changed(&env.context);
         slots.update_safeguards(&env.context);
         if slots.read_permits.are_in_use() {
             slots.read_permits.schedule_update();

@@ -54,7 +54,7 @@ paths! {
     BLOCKING:
         PopByPriority, PopBehindClaim, RoundOfPops, RoundWithHold, RoundUndoesPop, RoundGivesUp,
         PopInBatch, DeferredTake, RepeatedTake, TakeWithoutClient, StreamsInSeveralSlots,
-        LostMessages, SparedSubscriber;
+        LostMessages, OverdueMarker, SparedSubscriber;
     /// The paths that `sim transactions` must reach.
     TRANSACTIONS:
         ExecOfLibraries, ExecAtOnce, ExecWithCoordinator, ExecPerSlot, PipelineMemberAlone,

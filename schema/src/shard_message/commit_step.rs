@@ -42,6 +42,8 @@ pub enum CommitStep {
     /// Keeps the locks until the attempt has published its messages, which are for these channels.
     #[doc(hidden)]
     KeepLocks(Vec<ChannelName>),
+    /// Releases those locks although the messages may be lost, which the slot then reports.
+    ReleaseUnconfirmed,
 }
 
 /// A page of the new value of a key that the attempt has just deleted.
@@ -82,6 +84,7 @@ impl CommitStep {
             Self::KeepLocks(channels) => {
                 channel_name::write(channels, to.init_keep_locks(channels.len() as u32));
             }
+            Self::ReleaseUnconfirmed => to.set_release_unconfirmed(()),
             Self::WritePage(page) => {
                 let mut to = to.init_write_page();
                 to.set_step_count(page.step_count);
@@ -113,6 +116,7 @@ impl CommitStep {
             wire::CheckEra(era) => Self::CheckEra(Era(era)),
             wire::DeleteKeys(()) => Self::DeleteKeys,
             wire::KeepLocks(list) => Self::KeepLocks(channel_name::read(list.ok()?)?),
+            wire::ReleaseUnconfirmed(()) => Self::ReleaseUnconfirmed,
             wire::WritePage(it) => Self::WritePage(ValuePage {
                 step_count: it.get_step_count(),
                 database: Database::new(it.get_database())?,

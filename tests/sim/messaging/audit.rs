@@ -21,6 +21,8 @@ const ARRIVAL_INTERVAL: Duration = Duration::from_millis(40);
 
 /// A healed cluster answers within this time, also the commands from before it healed.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(12);
+/// A healed cluster reports a lost message within this time.
+const LOSS_NOTICE_TIME_MAX: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The keys of the queues and of the publishers.
@@ -75,6 +77,11 @@ impl World {
             for key in COUNTERS {
                 self.check_cached(index, key);
             }
+        }
+        self.run(LOSS_NOTICE_TIME_MAX.saturating_sub(STALE_TIME_MAX));
+        let subscribers = self.messaging.all.iter().filter(|it| it.role == Role::Subscriber);
+        for connection in subscribers.filter_map(|it| it.connection.as_ref()) {
+            self.messaging.messages.on_settled(connection.id, self.time.now);
         }
     }
 

@@ -8,6 +8,7 @@ use piccolo_store::Entry;
 
 use crate::shard::clients::Clients;
 use crate::shard::env::ShardEnv;
+use crate::shard::features::pubsub::markers::has_markers;
 use crate::shard::features::transactions::leader::stored::load_locks;
 use crate::shard::maintenance::Maintenance;
 use crate::shard::replicas::local_slot::LocalSlot;
@@ -160,6 +161,7 @@ impl<'a> Probe<'a> {
         let kinds = [
             ("a lock", slots().filter_map(LocalSlot::locks).any(|it| !it.is_empty())),
             ("an intent or a decision", slots().any(|it| load_locks(&it.table, context).is_some())),
+            ("a message marker", slots().any(|it| has_markers(&it.table, context))),
             ("a held request", slots().any(LocalSlot::has_held_requests)),
             ("a slot marked as held", slots().any(LocalSlot::may_have_held_keys)),
             ("a hold", standing.is_some_and(|it| !it.waiters.held_keys.is_empty())),

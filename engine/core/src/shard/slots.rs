@@ -25,6 +25,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::backup::leader::{Backups, holds_commits, tick_backups};
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::ClientsRequest;
+use crate::shard::features::pubsub::markers::MarkerWriter;
 use crate::shard::features::scripts::leader::LibraryLeases;
 use crate::shard::features::scripts::leader::code_copy::CodeCopy;
 use crate::shard::features::transactions::leader::sequences::Sequences;
@@ -47,6 +48,7 @@ pub(crate) struct Slots {
     pub(crate) user_requests: Vec<ClientsRequest>,
     /// The direct requests for `server_commands`, until the input that has them is handled.
     pub(crate) server_requests: Vec<ClientsRequest>,
+    pub(crate) marker_writer: MarkerWriter,
     pub(crate) library_leases: Box<LibraryLeases>,
     /// Used only in the first shard of a cache node.
     pub(crate) code_copy: Box<CodeCopy>,
@@ -76,6 +78,7 @@ impl Slots {
             clients_requests: VecDeque::new(),
             user_requests: Vec::new(),
             server_requests: Vec::new(),
+            marker_writer: MarkerWriter::default(),
             library_leases: Box::default(),
             code_copy: Box::default(),
             subscriber_lookups: Box::default(),

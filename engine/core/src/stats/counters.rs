@@ -364,10 +364,11 @@ impl SharedCounters {
         [of(&self.received), of(&self.sent)]
     }
 
-    /// The clients, unfinished pops and unfinished commits, for which a stopping node waits.
+    /// The clients, and the unfinished pops, messages and commits, for which a stopping node waits.
     pub fn unfinished_work(&self) -> u64 {
         self.connections.get()
             + self.messaging.unfinished_pops.get()
+            + self.messaging.unfinished_markers.get()
             + self.submission_count()
             + self.transactions.unfinished.get()
     }

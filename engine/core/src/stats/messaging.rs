@@ -12,6 +12,9 @@ pub struct MessagingGauges {
     /// Blocking commands in progress, also of clients that have gone, plus pops that are still to
     /// be undone.
     pub unfinished_pops: Gauge,
+    /// Message markers that this shard will delete. The next leader of a slot would take one that
+    /// is left for a loss.
+    pub(crate) unfinished_markers: Gauge,
     /// Keys that this shard leads and for which clients wait.
     pub(crate) awaited_keys: Gauge,
     /// Those of `awaited_keys` for which a client waits in XREADGROUP.

@@ -35,6 +35,8 @@ struct Subscription {
     confirmed_at: Moment,
     /// When the client sent UNSUBSCRIBE.
     ended_at: Moment,
+    /// When it was last seen in force, after a healed cluster had had time to report all losses.
+    settled_at: Moment,
     received: BTreeSet<usize>,
 }
 
@@ -57,8 +59,8 @@ pub(crate) struct Messages {
 
 impl Messages {
     pub(crate) fn on_subscribed(&mut self, connection: u64, name: &'static str, now: Moment) {
-        let (ended_at, received) = (Moment::NEVER, BTreeSet::new());
-        let subscription = Subscription { name, confirmed_at: now, ended_at, received };
+        let (ended_at, settled_at, received) = (Moment::NEVER, now, BTreeSet::new());
+        let subscription = Subscription { name, confirmed_at: now, ended_at, settled_at, received };
         self.subscribers.entry(connection).or_default().subscriptions.push(subscription);
     }
 
@@ -94,6 +96,14 @@ impl Messages {
         self.subscribers.entry(connection).or_default().open_at = now;
     }
 
+    /// A connection is still open, although any notice of a lost message would have arrived.
+    pub(crate) fn on_settled(&mut self, connection: u64, now: Moment) {
+        let subscriptions = &mut self.subscribers.entry(connection).or_default().subscriptions;
+        for subscription in subscriptions.iter_mut().filter(|it| it.ended_at == Moment::NEVER) {
+            subscription.settled_at = now;
+        }
+    }
+
     fn latest(&mut self, connection: u64, name: &str) -> Option<&mut Subscription> {
         self.subscribers.get_mut(&connection)?.subscriptions.iter_mut().rfind(|it| it.name == name)
     }
@@ -102,6 +112,7 @@ impl Messages {
     pub(crate) fn check(&self, logged: &BTreeMap<usize, usize>, findings: &mut Findings) {
         for (connection, subscriber) in &self.subscribers {
             self.check_gaps(*connection, subscriber, findings);
+            self.check_committed(*connection, subscriber, logged, findings);
             for (index, number) in subscriber.received.iter().enumerate() {
                 let message = &self.sent[*number];
                 findings.require(message.fate != Fate::Refused, || {
@@ -136,7 +147,8 @@ impl Messages {
 
     /// P1. A subscriber that misses a message is closed before its publisher's next one.
     fn check_gaps(&self, connection: u64, subscriber: &Subscriber, findings: &mut Findings) {
-        for Subscription { name, confirmed_at, ended_at, received } in &subscriber.subscriptions {
+        for Subscription { name, confirmed_at, ended_at, received, .. } in &subscriber.subscriptions
+        {
             let plain = received.iter().filter(|it| !self.sent[**it].is_atomic);
             let last_by_publisher: BTreeMap<u64, usize> =
                 plain.map(|number| (self.sent[*number].connection, *number)).collect();
@@ -150,6 +162,32 @@ impl Messages {
                     findings.count("P1: deliveries required", 1);
                     findings.require(received.contains(&number), || {
                         format!("P1: {connection} missed {number} {message:?} on {name}")
+                    });
+                }
+            }
+        }
+    }
+
+    /// P1 for a transaction or script whose write is committed, whatever its client was told.
+    fn check_committed(
+        &self,
+        connection: u64,
+        subscriber: &Subscriber,
+        logged: &BTreeMap<usize, usize>,
+        findings: &mut Findings,
+    ) {
+        let committed = logged.keys().map(|number| (number, &self.sent[*number]));
+        for (number, message) in committed.filter(|(_, it)| it.is_atomic) {
+            for Subscription { name, confirmed_at, settled_at, received, .. } in
+                &subscriber.subscriptions
+            {
+                if matches(name, message.channel)
+                    && (*confirmed_at..*settled_at).contains(&message.sent_at)
+                {
+                    let is_unanswered = message.acknowledged_at.is_none();
+                    findings.count("P1: deliveries required without a reply", is_unanswered.into());
+                    findings.require(received.contains(number), || {
+                        format!("P1: {connection} missed committed {number} {message:?} on {name}")
                     });
                 }
             }
@@ -200,6 +238,23 @@ mod tests {
         assert_eq!(judge(&[0], true, &[0, 1]).broken(), ["P1"]);
         assert_eq!(judge(&[1], false, &[0, 1]).broken(), ["P1"]);
         assert_eq!(judge(&[0, 1, 1], true, &[0, 1]).broken(), ["P1"]);
+    }
+
+    #[test]
+    fn the_message_of_an_unanswered_transaction_is_required_once_it_has_committed() {
+        let broken = |is_committed: bool, stays_open: bool| {
+            let (mut all, mut findings) = (Messages::default(), Findings::default());
+            all.on_subscribed(7, "c", Moment(1));
+            let sent_at = Moment(2);
+            all.sent =
+                vec![Message { channel: "c", is_atomic: true, sent_at, ..Message::default() }];
+            if stays_open {
+                all.on_settled(7, Moment(3));
+            }
+            all.check(&is_committed.then_some((0, 0)).into_iter().collect(), &mut findings);
+            findings.violations.len()
+        };
+        assert_eq!([broken(true, true), broken(true, false), broken(false, true)], [1, 0, 0]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod cache;
 mod cache_state;
 mod capacity;
 mod clocks;
+mod committed_messages;
 mod cuts;
 mod follower_reads;
 mod forwarded;

@@ -9,6 +9,7 @@ use super::blocking::leader::holds::leave_fast_path_if_awaited;
 use super::messaging::leader::StandingRequests;
 use super::messaging::leader::delayed_notices::release_notices;
 use super::pubsub::leader::{Publications, publish_events};
+use super::pubsub::markers::inherit_markers;
 use super::transactions::leader::stored::load_locks;
 use super::watchers::WatcherHistory;
 use super::watchers::polls::release_to_watchers;
@@ -74,6 +75,16 @@ impl Observer for Observers {
         }
     }
 
+    fn on_followed_system_change(
+        &mut self,
+        slot: Slot,
+        version: Version,
+        is_empty: bool,
+        now: Moment,
+    ) {
+        self.publications.markers.on_followed_change(slot, (!is_empty).then_some((version, now)));
+    }
+
     #[inline]
     fn on_commit(replicas: &mut Replicas, slot_index: usize) {
         if replicas.observers.history.is_some() {
@@ -95,6 +106,10 @@ impl Observer for Observers {
         let writer = replicas.observers.standing.as_mut().and_then(|it| it.writer.take());
         change(replicas);
         replicas.observers.standing.iter_mut().for_each(|it| it.writer = writer);
+    }
+
+    fn on_elected(replicas: &mut Replicas, context: &mut Context, slot_index: usize) {
+        inherit_markers(replicas, context, slot_index);
     }
 
     fn on_leadership_change(&mut self, slot: Slot) {

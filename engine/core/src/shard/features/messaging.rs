@@ -22,10 +22,12 @@ use piccolo_schema::time::Moment;
 
 use super::blocking::{BlockedClients, EndOfWait};
 use super::pubsub::counting::start_due_lookups;
+use super::pubsub::deliveries::Deliveries;
 use super::pubsub::event_setting::EventSetting;
 use super::pubsub::fan_out::FanOut;
 use super::pubsub::leader::Publication;
 use super::pubsub::losses::RecentLosses;
+use super::pubsub::markers::tick_markers;
 use super::pubsub::publisher::{Origin, Publisher};
 use super::pubsub::resubscription::resubscribe;
 use super::pubsub::subscriptions::{ClientTopics, Subscriptions};
@@ -155,8 +157,8 @@ impl Messaging {
     fn run_publisher(&mut self, io: &mut ShardIo<'_>) {
         let Self { publisher, subscriptions, fan_out, missed, .. } = self;
         while let Some(publication) = io.slots.observers.publications.committed.pop_front() {
-            let Publication { slot, leaderships, messages, target, reply } = publication;
-            let origin = (Origin::Slot(slot), leaderships);
+            let Publication { slot, leaderships, messages, marker, target, reply } = publication;
+            let origin = (Origin::Slot(slot), leaderships, marker);
             publisher.publish(io, origin, (messages, None), target, reply);
         }
         publisher.run(io, |io, message, leaderships| {
@@ -275,7 +277,8 @@ impl Messaging {
             self.blocked.wake_all(io.tasks());
             self.missed.extend(&self.tracking.clients);
         }
-        self.publisher.deliveries.report_losses(io);
+        tick_markers(io);
+        Deliveries::report_losses(io);
         self.close_event_subscribers_if_due(io);
         io.forwarder.direct.tick(io.slots, io.env, &mut io.connections.task_queue);
         self.blocked.tick(io);

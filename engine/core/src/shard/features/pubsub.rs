@@ -6,6 +6,7 @@
 //! | [`resubscription`] | refills a directory slot that a cache has lost |
 //! | [`publisher`], [`deliveries`] | messages on their way to the subscribers' shards |
 //! | [`leader`] | the messages that a slot's changes produce |
+//! | [`markers`] | the stored channels of messages that are not delivered yet |
 //! | [`losses`] | the subscribers that a lost message concerns |
 //! | [`counting`] | the numbers of subscribers that scripts need |
 //! | [`event_setting`] | spreads `notify-keyspace-events` |
@@ -16,6 +17,7 @@ pub(crate) mod event_setting;
 pub(crate) mod fan_out;
 pub(crate) mod leader;
 pub(crate) mod losses;
+pub(crate) mod markers;
 pub(crate) mod publisher;
 pub(crate) mod resubscription;
 pub(crate) mod subscriptions;

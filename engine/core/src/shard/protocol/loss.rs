@@ -10,6 +10,8 @@ use piccolo_schema::time::Moment;
 const CHANNELS_BYTES_MAX: usize = 2 << 10;
 /// What a channel takes in a request besides its name.
 const CHANNEL_OVERHEAD_BYTES: usize = 16;
+/// The most notices that a shard sends in one tick. Further losses are merged into the last one.
+const NOTICES_MAX: usize = 64;
 
 /// What `__keyspace@` and `__keyevent@` have in common.
 const EVENT_CHANNEL_PREFIX: &[u8] = b"__key";
@@ -60,9 +62,15 @@ impl Loss {
         Self::new(self.channels.into_iter().chain(earlier.channels), self.at.max(earlier.at))
     }
 
+    /// Adds it to the last of `notices`, or as a further one if names would have to be shortened.
+    pub(crate) fn add_to(self, notices: &mut Vec<Self>) {
+        let is_full = notices.len() >= NOTICES_MAX;
+        let last = notices.pop_if(|last| is_full || fits(last.channels.union(&self.channels)));
+        notices.push(self.merged(last));
+    }
+
     fn shorten_names(&mut self) {
-        let bytes = |it: &ChannelName| it.name.len() + CHANNEL_OVERHEAD_BYTES;
-        while self.channels.iter().map(bytes).sum::<usize>() > CHANNELS_BYTES_MAX {
+        while !fits(self.channels.iter()) {
             let longest = self.channels.iter().map(|it| it.name.len()).max().unwrap_or(0);
             let length = longest.min(CHANNELS_BYTES_MAX) * 3 / 4;
             let shorten = |mut it: ChannelName| {
@@ -73,4 +81,8 @@ impl Loss {
             self.channels = std::mem::take(&mut self.channels).into_iter().map(shorten).collect();
         }
     }
+}
+
+fn fits<'a>(channels: impl Iterator<Item = &'a ChannelName>) -> bool {
+    channels.map(|it| it.name.len() + CHANNEL_OVERHEAD_BYTES).sum::<usize>() <= CHANNELS_BYTES_MAX
 }

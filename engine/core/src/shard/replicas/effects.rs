@@ -204,6 +204,7 @@ impl<O: Observer> Replicas<O> {
                 self.count_election(&mut env.context, slot);
                 self.restore_locks(&env.context, slot_index);
                 self.obey_marker(&mut env.context, slot);
+                O::on_elected(self, &mut env.context, slot_index);
                 if let Some(disk) = &mut self.feed.disk {
                     disk.wal.prioritize_checkpoint(slot);
                 }

@@ -175,10 +175,15 @@ impl<O: Observer> Replicas<O> {
                 disk.require_format_for_system_records(slot, records);
             }
         }
-        if local_slot.table.database() == Database::SYSTEM && local_slot.table.selected.is_empty() {
-            // Each expiry sweep would otherwise follow two pointers to the slot's only table.
-            let database = local_slot.table.first_database_from(0).unwrap_or_default();
-            local_slot.table.select(database);
+        if local_slot.table.database() == Database::SYSTEM {
+            let is_empty = local_slot.table.selected.is_empty();
+            let now = env.context.now.moment;
+            self.observers.on_followed_system_change(slot, version, is_empty, now);
+            if is_empty {
+                // Each expiry sweep would otherwise follow two pointers to the slot's only table.
+                let database = local_slot.table.first_database_from(0).unwrap_or_default();
+                local_slot.table.select(database);
+            }
         }
         if has_rename {
             self.feed.publish_rename(&mut self.observers, slot, version, records, local_slot);

@@ -28,6 +28,16 @@ pub(crate) trait Observer: Default {
     /// A change was applied to `local_slot`. It may not be committed yet.
     fn on_change(&mut self, change: &SlotChange<'_>, local_slot: &LocalSlot);
 
+    /// A follower has applied a change that ends in the system database, which now `is_empty` or
+    /// not.
+    fn on_followed_system_change(
+        &mut self,
+        slot: Slot,
+        version: Version,
+        is_empty: bool,
+        now: Moment,
+    );
+
     /// More of a slot's changes may be committed or durable. All have passed through the feed.
     fn on_commit(replicas: &mut Replicas<Self>, slot_index: usize);
 
@@ -42,6 +52,9 @@ pub(crate) trait Observer: Default {
 
     /// Runs `change`, which a request may have caused, as a change that no request has made.
     fn without_writer(replicas: &mut Replicas<Self>, change: impl FnOnce(&mut Replicas<Self>));
+
+    /// This node has become a slot's leader, and has not executed any request yet.
+    fn on_elected(replicas: &mut Replicas<Self>, context: &mut Context, slot_index: usize);
 
     /// This node has gained or lost the leadership of a slot.
     fn on_leadership_change(&mut self, slot: Slot);

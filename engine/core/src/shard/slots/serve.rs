@@ -277,7 +277,8 @@ impl Slots {
         reply: Vec<u8>,
     ) {
         let (slot, messages) = (self.slot_at(slot_index), self.scripts.published.take());
-        publish_when_committed(self, env, (slot, awaited), messages, target, reply);
+        let marker = self.marker_writer.take();
+        publish_when_committed(self, env, (slot, awaited), (messages, marker), target, reply);
     }
 
     /// Ends an execution, and charges the turn for the time of its scripts.
@@ -378,6 +379,9 @@ impl Slots {
                 scripts: &mut self.scripts,
             }
             .run(kind.into(), keyspace, reply);
+            if !self.scripts.published.is_empty() {
+                self.marker_writer.mark(keyspace, self.scripts.published.messages());
+            }
         });
         self.end_execution(&mut env.context);
         self.scratch.recycle_spans(spans);
@@ -404,6 +408,9 @@ impl Slots {
     ) {
         let awaited = self.replicas.mutate_and_replicate(env, slot_index, |keyspace| {
             self.scripts.run(text, args, limits, keyspace, reply);
+            if !self.scripts.published.is_empty() {
+                self.marker_writer.mark(keyspace, self.scripts.published.messages());
+            }
         });
         debug_assert!(awaited.is_none(), "a fast-path script must not wait for replication");
         self.end_execution(&mut env.context);

@@ -195,7 +195,7 @@ impl Messaging {
             let target = ReplyTarget::Client(client, io.reserve_reply(client).reply_seq);
             self.publisher.publish(
                 io,
-                (Origin::Client(client), Leaderships::new()),
+                (Origin::Client(client), Leaderships::new(), None),
                 (messages, receivers),
                 target,
                 Vec::new(),

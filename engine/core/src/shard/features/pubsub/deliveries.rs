@@ -12,7 +12,6 @@ use bytes::Bytes;
 use piccolo_command::pubsub::Message;
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::value;
-use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
@@ -21,11 +20,13 @@ use slab::Slab;
 use super::publisher::MessageId;
 use crate::shard::features::messaging::with_messaging;
 use crate::shard::protocol::direct::{Direct, READY};
+use crate::shard::protocol::failure::ReplyResult;
 use crate::shard::protocol::fields::Leadership;
+use crate::shard::runtime::call;
 use crate::shard::runtime::forwarding::direct::{Target, send_unanswered};
 use crate::shard::runtime::inbox::{DirectAnswer, Inbox};
 use crate::shard::runtime::io::ShardIo;
-use crate::shard::runtime::{call, task};
+use crate::shard::runtime::task_runner::with_shard;
 
 /// A shard that has not acknowledged this many bytes of Pub/Sub messages is sent no more.
 const UNANSWERED_BYTES_MAX: usize = 256 << 20;
@@ -137,26 +138,27 @@ impl Deliveries {
     }
 
     /// Tells every shard of the losses in this shard's slots and transactions.
-    pub(crate) fn report_losses(&mut self, io: &mut ShardIo<'_>) {
+    pub(crate) fn report_losses(io: &mut ShardIo<'_>) {
         let (now, publications) = (io.now(), &mut io.slots.observers.publications);
-        let (events_at, messages) =
-            (publications.lost_events_at.take(), publications.lost_messages.take());
-        let has_precise_notices = io.env.context.members.supports(RELEASE_0_7);
-        match events_at {
-            Some(at) if has_precise_notices => {
-                notify_all(io, &ShardMessage::MissedEvents(now.since(at)).encode().into());
-            }
-            Some(_) => notify_all(io, &Direct::MissedEvents.encode().into()),
-            None => {}
+        let of_events =
+            publications.lost_events_at.take().map(|at| ShardMessage::MissedEvents(now.since(at)));
+        let of_messages = publications.lost_messages.drain(..).map(|loss| {
+            ShardMessage::MissedMessages { channels: loss.channels(), age: now.since(loss.at) }
+        });
+        let notices: Vec<_> = of_events.into_iter().chain(of_messages).collect();
+        let markers = std::mem::take(&mut publications.markers.overdue);
+        if notices.is_empty() {
+            return;
         }
-        match messages {
-            Some(loss) if has_precise_notices => {
-                let (channels, age) = (loss.channels(), now.since(loss.at));
-                notify_all(io, &ShardMessage::MissedMessages { channels, age }.encode().into());
-            }
-            Some(_) => self.report_missed_everywhere(io),
-            None => {}
-        }
+        io.tasks().spawn(move || async move {
+            notify_all(&notices).await;
+            with_shard(|shard| {
+                for (slot, key) in markers {
+                    let markers = &mut shard.slots.observers.publications.markers;
+                    markers.delete_later(&shard.env.context, slot, key);
+                }
+            });
+        });
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -308,20 +310,24 @@ impl Receiver {
     }
 }
 
-/// Sends a notice to every shard. MISSED replaces a lost one, because it is repeated and relayed.
-fn notify_all(io: &mut ShardIo<'_>, notice: &Bytes) {
-    for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
-        let notice = notice.clone();
-        io.tasks().spawn(move || async move {
-            if !call::shard(shard, &notice).await.is_ok_and(|answer| answer == READY) {
-                with_messaging(|messaging, _| {
-                    let deliveries = &mut messaging.publisher.deliveries;
-                    let index = deliveries.report_missed(task::now().moment, shard);
-                    deliveries.receivers[index].needs_relay = true;
-                });
-            }
-        });
+/// Sends notices to every shard. MISSED replaces a lost one, because it is repeated and relayed.
+async fn notify_all(notices: &[ShardMessage]) {
+    let shards = with_shard(|io| [io.own_shards(), io.peer_shards(|_| true)].concat());
+    let mut requests = BTreeMap::new();
+    for notice in notices.iter().map(ShardMessage::encode) {
+        let send = |to: &ShardAddress| (call::send_direct(0, Target::Once(*to), &notice), *to);
+        requests.extend(shards.iter().map(send));
     }
+    let on_answer = |shard, answer: ReplyResult| {
+        if !answer.is_ok_and(|answer| answer == READY) {
+            with_messaging(|messaging, io| {
+                let deliveries = &mut messaging.publisher.deliveries;
+                let index = deliveries.report_missed(io.now(), shard);
+                deliveries.receivers[index].needs_relay = true;
+            });
+        }
+    };
+    call::answers_of_shards(requests, Moment::NEVER, on_answer).await;
 }
 
 /// Whether a node is known to be dead, stopped or removed.

@@ -15,6 +15,7 @@ use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::{Key, KeyEvent};
 use slab::Slab;
 
+use super::markers::{MarkerKey, Markers};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
@@ -49,6 +50,8 @@ pub(crate) struct Publication {
     pub(crate) slot: Slot,
     pub(crate) leaderships: Leaderships,
     pub(crate) messages: Vec<Message>,
+    /// What their change has stored about them.
+    pub(crate) marker: Option<MarkerKey>,
     /// Who gets `reply` once the messages are delivered.
     pub(crate) target: ReplyTarget,
     /// The encoded reply to the command, held back until its messages are delivered.
@@ -66,8 +69,9 @@ pub(crate) struct Publications {
     /// replaced a failed leader. The next tick tells all shards.
     pub(crate) lost_events_at: Option<Moment>,
     /// The same for the messages of transactions, which may also arrive after their locks are
-    /// released.
-    pub(crate) lost_messages: Option<Loss>,
+    /// released. Each is one notice.
+    pub(crate) lost_messages: Vec<Loss>,
+    pub(crate) markers: Markers,
     /// Those of the `Publish` step that is being executed.
     pub(crate) leaderships_of_step: Vec<Leadership>,
     /// The number of each slot's publications that are not delivered yet.
@@ -88,7 +92,7 @@ impl Publications {
     pub(crate) fn report_lost_messages(&mut self, context: &mut Context, loss: Loss) {
         Path::LostMessages.count();
         context.uses_messaging = true;
-        self.lost_messages = Some(loss.merged(self.lost_messages.take()));
+        loss.add_to(&mut self.lost_messages);
     }
 
     /// Keeps the message that completes a leader transfer while the slot has undelivered messages.
@@ -142,7 +146,7 @@ pub(crate) fn publish_events(
         replicas,
         env,
         (slot, awaited),
-        messages,
+        (messages, None),
         ReplyTarget::Nobody,
         Vec::new(),
     );
@@ -159,7 +163,7 @@ pub(crate) fn publish_when_committed(
     replicas: &mut Replicas,
     env: &mut ShardEnv,
     (slot, awaited): (Slot, Option<Version>),
-    messages: Vec<Message>,
+    (messages, marker): (Vec<Message>, Option<MarkerKey>),
     target: ReplyTarget,
     reply: Vec<u8>,
 ) {
@@ -168,7 +172,10 @@ pub(crate) fn publish_when_committed(
     let slot_index = replicas.slot_index(slot);
     let mut leaderships = Leaderships::from_buf([leadership(replicas, slot)]);
     leaderships.extend_from_slice(&replicas.observers.publications.leaderships_of_step);
-    let publication = Publication { slot, leaderships, messages, target, reply };
+    if marker.is_some() {
+        Markers::begin_sending(&env.context);
+    }
+    let publication = Publication { slot, leaderships, messages, marker, target, reply };
     let key = replicas.observers.publications.uncommitted.insert(publication);
     let requester =
         Requester { shard: env.context.index, address: ReturnAddress::Publication(key) };
@@ -196,10 +203,18 @@ pub(crate) fn reply_after_earlier_messages(
     }
     let awaited = replicas.mutate_and_replicate(env, replicas.slot_index(slot), |_| {});
     let target = ReplyTarget::Requester(requester);
-    publish_when_committed(replicas, env, (slot, awaited), Vec::new(), target, reply.to_vec());
+    publish_when_committed(
+        replicas,
+        env,
+        (slot, awaited),
+        (Vec::new(), None),
+        target,
+        reply.to_vec(),
+    );
 }
 
-/// Handles the outcome of a publication's change. If that is unknown, nothing is published.
+/// Handles the outcome of a publication's change. If that is unknown, nothing is published, and
+/// the marker stays.
 #[cold]
 pub(crate) fn on_publication_outcome(
     replicas: &mut Replicas,
@@ -213,6 +228,10 @@ pub(crate) fn on_publication_outcome(
     }
     if let ReplyTarget::Requester(to) | ReplyTarget::RefusedRequester(to) = publication.target {
         replicas.answer_unknown(env, publication.slot, to);
+    }
+    if let Some(key) = publication.marker {
+        let markers = &mut replicas.observers.publications.markers;
+        markers.end_sending(&mut env.context, (publication.slot, key), false);
     }
     on_publication_finished(replicas, env, publication.slot);
 }

@@ -19,6 +19,7 @@ use slab::Slab;
 use super::counting::until_subscribed;
 use super::deliveries::Deliveries;
 use super::leader::ReplyTarget;
+use super::markers::MarkerKey;
 use super::subscriptions::subscribing_shards;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::features::messaging::with_messaging;
@@ -90,6 +91,8 @@ struct Batch {
     origin: Origin,
     /// The slots and terms in which the messages were produced; empty for PUBLISH.
     leaderships: Leaderships,
+    /// What the change in the origin's slot has stored about the messages.
+    marker: Option<MarkerKey>,
     /// The messages in the order of publishing, each with its receivers.
     messages: Vec<OutgoingMessage>,
     /// The memory that the batch and its reply are charged, for backpressure.
@@ -180,7 +183,7 @@ impl Publisher {
     pub(crate) fn publish(
         &mut self,
         io: &mut ShardIo<'_>,
-        (origin, leaderships): (Origin, Leaderships),
+        (origin, leaderships, marker): (Origin, Leaderships, Option<MarkerKey>),
         (messages, receivers): (Vec<Message>, Option<Receivers>),
         target: ReplyTarget,
         reply: Vec<u8>,
@@ -209,6 +212,7 @@ impl Publisher {
         self.batches.insert(Batch {
             origin,
             leaderships,
+            marker,
             unresolved_count: if is_resolved { 0 } else { messages.len() },
             messages,
             bytes,
@@ -373,13 +377,17 @@ impl Publisher {
         if batch.undelivered_count > 0 || batch.started_count < batch.messages.len() {
             return;
         }
-        let Batch { origin, messages, bytes, target, reply, failure, is_late, .. } =
+        let Batch { origin, marker, messages, bytes, target, reply, failure, is_late, .. } =
             self.batches.remove(index);
         self.bytes -= bytes;
         // The coordinator, which checks this too, may have failed.
         if is_late {
             let loss = Loss::of_messages(messages.iter().map(|it| &it.message), io.now());
             io.slots.observers.publications.report_lost_messages(&mut io.env.context, loss);
+        }
+        if let (Origin::Slot(slot), Some(key)) = (origin, marker) {
+            let markers = &mut io.slots.observers.publications.markers;
+            markers.end_sending(&mut io.env.context, (slot, key), failure.is_none());
         }
         origin.on_finished(io);
         io.env.context.counters.published_messages += messages.len() as u64;

@@ -52,6 +52,7 @@ use piccolo_wal::message::DiskFault;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::pubsub::leader::{leadership, reply_after_earlier_messages};
+use crate::shard::features::pubsub::markers::{MarkerKey, are_markers_in_use};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::loss::Loss;
@@ -227,7 +228,11 @@ impl Participant<'_> {
             },
             // "The four fsync rules": the intent must not reappear once the decision is deleted.
             Step::Apply(id) => (self.apply_intent(id), Durability::Synced),
-            Step::Release(id) => (self.release_kept_locks(id), Durability::None),
+            Step::Release(id) => {
+                let markers = &mut self.replicas.observers.publications.markers;
+                markers.on_delivered(&self.env.context, self.slot, id);
+                (self.release_kept_locks(id), Durability::None)
+            }
             // A resolution can find the decision deleted after the intent was applied.
             Step::Abort(id) if self.is_publishing(id) => (Done, Durability::None),
             Step::Abort(id) => {
@@ -372,8 +377,14 @@ impl Participant<'_> {
     fn commit(&mut self, holder: LockHolder, prepared: Vec<Slot>) -> Durability {
         let (id, active_at) = (holder.id, self.env.context.now.moment);
         debug_assert!(!self.has_decision(id), "an attempt commits once");
+        let marker = self.begin_marker(id);
+        let mark = |keyspace: &mut Keyspace<'_>| {
+            if let Some((key, channels)) = marker {
+                key.store(keyspace, channels);
+            }
+        };
         if prepared.is_empty() {
-            self.apply_writes(holder, |_| {});
+            self.apply_writes(holder, mark);
             return Durability::Committed;
         }
         self.replicas.feed.disk.iter_mut().for_each(|disk| disk.wal.require_transactions_format());
@@ -383,9 +394,21 @@ impl Participant<'_> {
                 stored::remove_intent(keyspace, id);
             }
             stored::put_decision(keyspace, id, &prepared);
+            mark(keyspace);
         });
         self.locks().decisions.push(Decision { id, prepared, active_at });
         Durability::Synced
+    }
+
+    /// The marker that an attempt's commit must store, if the attempt has messages to publish.
+    fn begin_marker(&mut self, id: AttemptId) -> Option<(MarkerKey, Vec<ChannelName>)> {
+        let mut holders = Locks::of(&self.replicas.local_slots[self.slot_index])?.holders.iter();
+        let messages = holders.find(|holder| holder.id == id)?.messages.as_ref()?;
+        let channels = are_markers_in_use(&self.env.context).then(|| messages.channels())?;
+        let key = MarkerKey::of_attempt(id);
+        let markers = &mut self.replicas.observers.publications.markers;
+        markers.await_deletion(&mut self.env.context, self.slot, key.clone());
+        Some((key, channels))
     }
 
     /// Applies an attempt's records, and calls `and`, as one change. Publishes their events.

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use piccolo_command::pubsub::Message;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_7, TRANSACTION_TIME};
+use piccolo_schema::features::{RELEASE_0_7, RELEASE_0_8, TRANSACTION_TIME};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::{CommitStep, ShardMessage};
 use piccolo_schema::time::{Moment, UnixMillis};
@@ -173,6 +173,8 @@ pub(super) struct Attempt {
     time: Option<AttemptTime>,
     /// Set once it has asked its slots to keep their locks until these messages are published.
     messages: Option<Loss>,
+    /// It has committed, but those messages may not have been delivered.
+    has_unconfirmed_messages: bool,
     pub(super) pass: Pass,
     /// A slot has not taken a `Replace`, which a guess may have caused.
     pub(super) is_guessing_refused: bool,
@@ -403,7 +405,8 @@ impl Attempt {
 
     /// Has the subscribers of its messages closed if those are unconfirmed, or may have been
     /// overtaken because the kept locks of a slot have timed out.
-    pub(super) async fn check_messages(&self, are_confirmed: bool) {
+    pub(super) async fn check_messages(&mut self, are_confirmed: bool) {
+        self.has_unconfirmed_messages = !are_confirmed;
         let Some(messages) = &self.messages else { return };
         let at = if !are_confirmed {
             messages.at
@@ -422,7 +425,13 @@ impl Attempt {
     }
 
     fn release_kept_locks(&self) {
-        if self.messages.is_some() {
+        if self.has_unconfirmed_messages && all_support(RELEASE_0_8) {
+            // This node may crash before it has reported the loss, so the marker must stay.
+            let step = ShardMessage::CommitStep(self.id.0, CommitStep::ReleaseUnconfirmed);
+            send_in_background(
+                self.participants.keys().map(|it| message::to(&step, *it)).collect(),
+            );
+        } else if self.messages.is_some() {
             send_in_background(self.requests(&Step::Release(self.id)));
         }
     }

@@ -76,7 +76,7 @@ impl Coordinator {
     /// Releases the locks of a committed attempt, and returns the reply of each command.
     pub(super) async fn publish_and_finish(
         &self,
-        attempt: Attempt,
+        mut attempt: Attempt,
         executed: Executed,
     ) -> Result<Vec<Vec<u8>>, Failure> {
         if executed.leaderships.is_some() {

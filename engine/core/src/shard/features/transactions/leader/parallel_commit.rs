@@ -83,6 +83,7 @@ impl Participant<'_> {
             CommitStep::KeepLocks(channels) => {
                 return self.keep_locks(head, id, channels, requester);
             }
+            CommitStep::ReleaseUnconfirmed => (self.release_kept_locks(id), Durability::None),
             CommitStep::Check => self.check(id),
             CommitStep::Decide => match self.decide(id) {
                 // `Status` gives the same answer, after the same fsyncs.
