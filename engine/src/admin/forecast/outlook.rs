@@ -32,7 +32,9 @@ impl Forecast<'_> {
         let zones: BTreeSet<_> = self.counted_members().map(|it| &it.zone).collect();
         let workers: BTreeSet<_> = self.nodes.iter().map(|it| &it.worker).collect();
         let conclude = |loss: &mut Loss, has_others: bool| {
-            loss.is_survived = loss.keeps_member_quorum && (loss.keeps_majorities || self.is_cache);
+            let do_slots_serve =
+                if self.is_cache { loss.keeps_member_quorum } else { loss.keeps_majorities };
+            loss.is_survived = do_slots_serve && !loss.loses_user_quorum;
             loss.should_be_survived = has_failover && has_others;
         };
         conclude(&mut survival.node, true);
