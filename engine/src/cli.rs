@@ -135,8 +135,9 @@ pub(crate) enum CommandLine {
     Export(ExportFlags),
     /// Copy the keys of Redis or Valkey, from an RDB file or a running server
     ///
-    /// Strings, hashes, lists, sets, sorted sets and streams are copied with their TTLs, and
-    /// replace keys of the same names. The source is only read.
+    /// Strings, hashes, lists, sets, sorted sets and streams are copied with their TTLs. The source
+    /// is only read. A key that the target already has stays, and the command exits with 1, unless
+    /// it has --replace or --keep-existing.
     ///
     /// Stop the writers of a running server first: if its keys change during the import, the
     /// command exits with 1. With --follow, the writers keep running, and stop only for the

@@ -4,6 +4,7 @@
 
 mod at_startup;
 mod collections;
+mod existing;
 mod sources;
 mod streams;
 
@@ -78,7 +79,7 @@ fn skipping_expired_keys_and_unselected_databases_is_no_failure() {
         0,
         "1 key that had expired",
     );
-    assert_output(&mut import(&(redis.url() + "/2"), &node), 0, "imported 1 key ");
+    assert_output(&mut replace(&(redis.url() + "/2"), &node), 0, "imported 1 key ");
     assert_eq!(node.connect().call(&["KEYS", "*"]), Reply::Array(vec![Reply::bulk(b"b")]));
 }
 
@@ -110,7 +111,7 @@ fn what_is_too_long_for_the_target_is_counted() {
     redis.run_commands("SETRANGE fits 1048575 x; SETRANGE long 1048576 x");
     redis.run_commands(&format!("SET {} v", "k".repeat(65_537)));
     for source in [redis.save(), redis.url()] {
-        assert_output(import(&source, &node).arg("--partial"), 0, "2 keys too long");
+        assert_output(replace(&source, &node).arg("--partial"), 0, "2 keys too long");
         redis.compare(&node, &["fits".into()]);
     }
 }
@@ -317,6 +318,12 @@ fn waiting_import(redis: &RedisServer, node: &Node) -> Process {
 fn import(source: &str, node: &Node) -> Command {
     let mut command = Command::new(piccolo());
     command.args(["import", source, "--to", &node.client.to_string()]);
+    command
+}
+
+fn replace(source: &str, node: &Node) -> Command {
+    let mut command = import(source, node);
+    command.arg("--replace");
     command
 }
 

@@ -31,7 +31,7 @@ pub use self::error::FollowError;
 pub use self::mode::ImportModeFlags;
 use self::source::file::RdbFile;
 use self::source::server::SourceDeployment;
-use self::target_cluster::Target;
+use self::target_cluster::{ExistingKeys, Target};
 pub use self::tls::ImportTlsFlags;
 pub use crate::transfer::error::ImportError;
 use crate::transfer::remote::address::Address;
@@ -62,7 +62,13 @@ pub struct ImportFlags {
     /// [default: all, keeping their numbers]
     #[arg(long, value_name = "NUMBER")]
     pub database: Option<u64>,
-    /// Exit with 0 even if keys are skipped
+    /// Overwrite the keys and function libraries that the target already has
+    #[arg(long)]
+    pub replace: bool,
+    /// Keep the keys and function libraries that the target already has, and exit with 0
+    #[arg(long, conflicts_with = "replace")]
+    pub keep_existing: bool,
+    /// Exit with 0 even if keys cannot be imported
     #[arg(long)]
     pub partial: bool,
     /// Exit with 0 even if the source is written to during the import, or is a replica that has
@@ -81,8 +87,8 @@ pub struct ImportFlags {
 ///
 /// # Errors
 ///
-/// If the source cannot be read to its end, if the target refuses the keys, or if some are skipped
-/// or stale and `flags` do not allow that.
+/// If the source cannot be read to its end, if the target refuses the keys, or if some are
+/// skipped, stale or already in the target, and `flags` do not allow that.
 pub fn run(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), ImportError> {
     run_with_tls(flags, &ImportTlsFlags::default(), out)
 }
@@ -100,18 +106,24 @@ pub fn run_with_tls(
     let timeout = Duration::from_secs(flags.wait.into());
     let (from, to) = parse_addresses(flags, tls)?;
     let database = from.as_ref().map_or(flags.database, |from| from.database);
+    let existing = if flags.replace { ExistingKeys::Replace } else { ExistingKeys::Keep };
     let summary = if let Some(from) = from {
         let server = SourceDeployment::open(from, timeout)?;
-        Target::open(to, database, timeout)?.run_import(|target| {
+        Target::open(to, database, existing, timeout)?.run_import(|target| {
             server.check_differs_from(&target.info_at_start)?;
             server.import_into(target, flags.allow_stale)
         })?
     } else {
         let file = RdbFile::open(flags.source.as_ref())?;
-        Target::open(to, database, timeout)?.run_import(|target| file.import_into(target))?
+        Target::open(to, database, existing, timeout)?
+            .run_import(|target| file.import_into(target))?
     };
     // Ignore output errors: the keys are imported either way, and the exit code is about them.
     write!(out, "{summary}").unwrap_or_default();
+    let (keys, libraries) = (summary.existing_key_count(), summary.existing_libraries.len());
+    if keys + libraries > 0 && !flags.keep_existing {
+        return Err(ImportError::Existing { keys, libraries });
+    }
     match summary.missed(database.is_some()) {
         keys @ 1.. if !flags.partial => Err(ImportError::LeftOut(keys)),
         _ if summary.has_unreadable_libraries && !flags.partial => {

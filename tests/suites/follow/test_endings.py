@@ -76,7 +76,7 @@ def test_deferred_ttls_are_copied_only_on_request(source, target, follow, tmp_pa
     follower.kill()
     # Redis accepts no such time for a field.
     if "FIELDS" not in line:
-        assert "--restore-ttls" in run(command(target, source), 0, "1 key")
+        assert "--restore-ttls" in run(command(target, source, "--replace"), 0, "1 key")
     run(command(source, target, "--restore-ttls"), 0, "original TTLs")
     run(export, 0, "1 key")
 

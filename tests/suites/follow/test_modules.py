@@ -42,7 +42,8 @@ def test_a_file_of_redis_gives_what_its_commands_give(loaded: Redis, target: Nod
 def test_an_import_replaces_small_and_large_keys(loaded: Redis, target: Node) -> None:
     send(loaded, LARGE)
     send(target, "SET user old; SET long old; BF.ADD wide old")
-    run(command(loaded, target), 0, "imported 11 keys")
+    run(command(loaded, target), 1, "already has 3 keys")
+    run(command(loaded, target, "--replace"), 0, "imported 11 keys")
     run(command(loaded, target, "--verify"), 0, "0 differences")
     assert send(target, "BF.MEXISTS wide 0 39 old") == [b"1", b"1", b"0"]
 

@@ -27,8 +27,12 @@ fn collections_arrive_in_each_encoding_and_a_second_run_doubles_nothing() {
         for key in &keys {
             assert_eq!(ours.call(&["SET", key, "in the way", "EX", "1000"]), Reply::ok());
         }
-        for _ in 0..2 {
-            let output = assert_output(&mut import(&source, &node), 0, "imported 32 keys");
+        assert_output(&mut import(&source, &node), 1, "already has 32 keys");
+        for flags in [&["--replace"][..], &["--replace"], &[]] {
+            if flags.is_empty() {
+                assert_eq!(ours.call(&["FLUSHALL"]), Reply::ok());
+            }
+            let output = assert_output(import(&source, &node).args(flags), 0, "imported 32 keys");
             assert!(output.contains("16 with a TTL"), "{output}");
             let differs =
                 |key: &&String| contents(&mut redis.client, key) != contents(&mut ours, key);

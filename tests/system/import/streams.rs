@@ -24,7 +24,7 @@ fn streams_arrive_from_each_kind_of_source_even_if_one_restore_cannot_hold_them(
         ] {
             let mut ours = to.connect();
             assert_eq!(ours.call(&["MSET", "small", "", "large", "", "empty", ""]), Reply::ok());
-            assert_output(&mut import(&source, to), 0, "imported 3 keys");
+            assert_output(&mut replace(&source, to), 0, "imported 3 keys");
             for key in ["small", "large", "empty"] {
                 assert_same_stream(&mut redis.client, &mut ours, key);
             }
@@ -40,7 +40,7 @@ fn a_producer_can_repeat_its_messages_after_the_import() {
     let add_all = |to: &mut Client| adds.map(|it| to.call(&it.split(' ').collect::<Vec<_>>()));
     let ids = add_all(&mut redis.client);
     for source in [redis.save(), redis.url()] {
-        assert_output(&mut import(&source, &node), 0, "imported 1 key");
+        assert_output(&mut replace(&source, &node), 0, "imported 1 key");
         assert_eq!(add_all(&mut node.connect()), ids);
     }
     redis.run_commands("ACL SETUSER default -dump");
@@ -69,6 +69,8 @@ fn a_stream_goes_back_to_redis_unless_restore_is_refused() {
     command.args(["import", &format!("redis://{}", node.client), "--to", &redis.url()]);
     assert_output(&mut command, 0, "imported 1 key");
     assert_same_stream(&mut redis.client, &mut node.connect(), "s");
+    assert_output(&mut command, 1, "already has 1 key");
+    command.arg("--replace");
     node.connect().call(&["XCFGSET", "s", "IDMP-MAXSIZE", "7"]);
     assert_output(&mut command, 1, "which need Redis 8.8");
     redis.run_commands("CONFIG SET proto-max-bulk-len 1mb");

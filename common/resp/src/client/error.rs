@@ -45,6 +45,8 @@ pub enum ServerError {
     WrongType,
     /// The stream or its consumer group does not exist.
     NoGroup,
+    /// The key of a `RESTORE` exists.
+    KeyExists,
     /// The code is `ERR`.
     Generic(Cause),
     /// Any other code.
@@ -144,6 +146,7 @@ impl ServerError {
             b"CROSSSLOT" => Self::CrossSlot,
             b"WRONGTYPE" => Self::WrongType,
             b"NOGROUP" => Self::NoGroup,
+            b"BUSYKEY" => Self::KeyExists,
             b"ERR" => {
                 let known = CAUSES.iter().find(|(start, _)| details.starts_with(start.as_bytes()));
                 Self::Generic(known.map_or(Cause::Other, |(_, cause)| *cause))
@@ -182,7 +185,7 @@ pub fn split_code(text: &[u8]) -> (&[u8], &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use super::ServerError::{Busy, Generic, NoAuth, NoPermission, Other, OutOfMemory};
+    use super::ServerError::{Busy, Generic, KeyExists, NoAuth, NoPermission, Other, OutOfMemory};
     use super::*;
     use crate::ProtocolError;
 
@@ -190,7 +193,8 @@ mod tests {
     fn an_error_is_classified_by_its_start_and_not_by_what_it_quotes() {
         for (text, wanted) in [
             ("BUSY", Busy),
-            ("BUSYKEY Target key name already exists.", Other),
+            ("BUSYKEY Target key name already exists.", KeyExists),
+            ("NOSCRIPT No matching script.", Other),
             ("ERR unknown command 'syntax error'", Generic(Cause::UnknownCommand)),
             ("ERR Unsupported option no such key", Generic(Cause::Other)),
             ("NOPERM No permissions to access a key", NoPermission { is_for_key: true }),

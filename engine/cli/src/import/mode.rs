@@ -78,6 +78,9 @@ impl ImportModeFlags {
         if flags.partial {
             return usage("--partial is only for a single copy, without --follow or --verify");
         }
+        if flags.replace || flags.keep_existing {
+            return usage("--replace and --keep-existing are only for a single copy");
+        }
         if self.restore_ttls {
             return restore_ttls(flags, tls, out);
         }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use piccolo_schema::database::Database;
 
 use super::source::server::SourceDeployment;
-use super::target_cluster::Target;
 use super::target_cluster::lock::TargetLock;
+use super::target_cluster::{ExistingKeys, Target, libraries};
 use crate::transfer::error::ImportError;
 use crate::transfer::remote::address::Address;
 use crate::transfer::remote::bulk::database_size;
@@ -71,8 +71,9 @@ impl Sides {
         )
     }
 
+    /// `--follow` starts with an empty target, so it replaces only its own keys.
     pub(super) fn open_target(&self) -> Result<Target, ImportError> {
-        Target::open(self.target.clone(), self.source.database, self.timeout)
+        Target::open(self.target.clone(), self.source.database, ExistingKeys::Replace, self.timeout)
     }
 
     pub(super) fn lock_target(&self) -> Result<TargetLock, ImportError> {
@@ -88,6 +89,25 @@ impl Sides {
             let why = "has keys, but --follow needs empty databases: flush them, or name an empty \
                        one in --to";
             return Err(self.target.unusable_error(why));
+        }
+        self.check_no_library_is_replaced(target)
+    }
+
+    fn check_no_library_is_replaced(
+        &self,
+        target: &mut RetryingConnection,
+    ) -> Result<(), ImportError> {
+        let existing = libraries::list(target, b"*")?;
+        if existing.is_empty() {
+            return Ok(());
+        }
+        let mut source = RetryingConnection::new(self.source.clone(), self.timeout);
+        for copied in libraries::list(&mut source, b"*")? {
+            if existing.iter().any(|it| it.name == copied.name && it.code != copied.code) {
+                let why = "has a function library that --follow would replace with other code: \
+                           remove it with FUNCTION DELETE";
+                return Err(self.target.unusable_error(why));
+            }
         }
         Ok(())
     }

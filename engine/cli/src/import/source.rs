@@ -5,6 +5,7 @@ mod field_expiry;
 pub(crate) mod file;
 mod filters;
 pub(crate) mod libraries;
+mod recent_keys;
 pub(crate) mod scan;
 pub(crate) mod server;
 pub(crate) mod slots;

@@ -10,7 +10,7 @@ use piccolo_resp::value;
 use piccolo_schema::database::Database;
 
 use super::source::file::RdbFile;
-use super::target_cluster::Target;
+use super::target_cluster::{ExistingKeys, Target};
 use crate::deadline::{Deadline, pause};
 use crate::transfer::error::ImportError;
 use crate::transfer::remote::address::Address;
@@ -66,7 +66,9 @@ pub fn load(
     if evicting_policy.is_some() {
         call(&[b"CONFIG", b"SET", POLICY, NO_EVICTION])?;
     }
-    let summary = Target::open(address, None, TIMEOUT)?.run_import(|to| file.import_into(to))?;
+    // The node has no keys yet.
+    let target = Target::open(address, None, ExistingKeys::Replace, TIMEOUT)?;
+    let summary = target.run_import(|to| file.import_into(to))?;
     if let Some(database) = summary.last_skipped_database().and_then(Database::new) {
         return Err(LoadError::ExcludedDatabase(database));
     }

@@ -1,9 +1,12 @@
 //! The target of an import: writes keys in batches to the client port of one node.
 
 pub(crate) mod collection;
-mod libraries;
+mod key_write;
+pub(crate) mod libraries;
 pub(crate) mod lock;
 pub(crate) mod module;
+mod own_value;
+mod sender;
 pub(crate) mod stream;
 
 use std::collections::BTreeMap;
@@ -14,8 +17,10 @@ use piccolo_resp::value;
 use piccolo_schema::collection::Kind;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
-use self::collection::CollectionWriter;
+use self::collection::{CollectionWriter, ELEMENT_BYTES_MAX};
+use self::key_write::KeyWrite;
 use self::lock::TargetLock;
+use self::sender::Outcome;
 use self::stream::{StreamSupport, StreamWriter};
 use super::keys::summary::{SkipReason, Summary};
 use super::keys::{BATCH_BYTES_TARGET, CollectionSink, KeySink, StreamSink};
@@ -39,9 +44,40 @@ const REDIS_CLUSTER: &str = "is a node of a Redis or Valkey Cluster, which is un
     target: load that cluster from the file of `piccolo export` (see \
     docs/operations/moving-out.md#loading-a-redis-cluster)";
 
+/// What happens to a key or a function library that the target already has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ExistingKeys {
+    Keep,
+    Replace,
+}
+
+/// What a key adds to the summary if it is written.
+#[derive(Clone, Copy, Default)]
+struct KeyCounts {
+    bytes: usize,
+    expires: bool,
+    has_field_ttl: bool,
+    drops_content_type: bool,
+}
+
+impl KeyCounts {
+    fn new(bytes: usize, expiry: Option<i64>) -> Self {
+        Self { bytes, expires: expiry.is_some(), ..Self::default() }
+    }
+
+    fn add_to(self, summary: &mut Summary) {
+        summary.keys_imported += 1;
+        summary.bytes += self.bytes as u64;
+        summary.keys_with_ttl += usize::from(self.expires);
+        summary.hashes_with_field_ttl += usize::from(self.has_field_ttl);
+        summary.dropped_content_type_count += usize::from(self.drops_content_type);
+    }
+}
+
 /// The node that an import writes to, and the batch of commands that is not sent yet.
 pub(crate) struct Target {
     pub(crate) summary: Summary,
+    existing: ExistingKeys,
     /// The longest argument that the target accepts. Queried in advance, since sending a longer one
     /// would just close the connection.
     argument_bytes_max: usize,
@@ -64,7 +100,9 @@ pub(crate) struct Target {
     pub(crate) info_at_start: Info,
     /// The only source database to import. If `None`, each database keeps its number.
     only_source_database: Option<u64>,
-    batch: Vec<Request>,
+    batch: Vec<KeyWrite>,
+    /// One for each write of `batch`.
+    batch_counts: Vec<KeyCounts>,
     batch_command_count: usize,
     batch_bytes: usize,
 }
@@ -76,6 +114,7 @@ impl Target {
     pub(crate) fn open(
         address: Address,
         only_source_database: Option<u64>,
+        existing: ExistingKeys,
         timeout: Duration,
     ) -> Result<Self, ImportError> {
         let only_source_database = only_source_database.or(address.database.map(|_| 0));
@@ -93,9 +132,10 @@ impl Target {
             let reply = connection.call(&[b"CONFIG", b"GET", b"databases"])?;
             databases = parse_config_number(&reply).unwrap_or(databases);
         }
-        let (summary, batch, batch_command_count, batch_bytes) = Default::default();
+        let (summary, batch, batch_counts, batch_command_count, batch_bytes) = Default::default();
         Ok(Self {
             summary,
+            existing,
             argument_bytes_max,
             string_bytes_max: argument_bytes_max.min(VALUE_BYTES_MAX),
             is_dry_run: false,
@@ -108,6 +148,7 @@ impl Target {
             info_at_start,
             only_source_database,
             batch,
+            batch_counts,
             batch_command_count,
             batch_bytes,
         })
@@ -156,24 +197,36 @@ impl Target {
         })
     }
 
-    /// Adds a request that writes one whole key of size `bytes` to the batch. Flushes the batch
-    /// once it is full. Does nothing in a dry run.
-    pub(crate) fn queue_key_write(
-        &mut self,
-        request: Request,
-        bytes: usize,
-        expires: bool,
-    ) -> Result<(), ImportError> {
+    /// Adds the write of a whole key to the batch. Flushes the batch once it is full. Does nothing
+    /// in a dry run.
+    fn queue_key_write(&mut self, write: KeyWrite, counts: KeyCounts) -> Result<(), ImportError> {
         if self.is_dry_run {
             return Ok(());
         }
-        self.batch_command_count += request.count;
-        self.batch_bytes += bytes;
-        self.batch.push(request);
-        self.summary.keys_with_ttl += usize::from(expires);
+        // Watched keys share one transaction, whose size is limited.
+        if write.watched_key().is_some() && counts.bytes >= BATCH_BYTES_TARGET {
+            self.flush()?;
+        }
+        self.batch_command_count += write.request.count;
+        self.batch_bytes += counts.bytes;
+        self.batch.push(write);
+        self.batch_counts.push(counts);
         let is_full = self.batch_command_count >= BATCH_COMMANDS_TARGET
             || self.batch_bytes >= BATCH_BYTES_TARGET;
         if is_full { self.flush() } else { Ok(()) }
+    }
+
+    /// Flushes the batch, and writes the first part of a key. Returns false if the key exists and
+    /// stays, so that no further part may be written.
+    fn write_first_part(&mut self, key: &[u8], write: KeyWrite) -> Result<bool, ImportError> {
+        if self.is_dry_run {
+            return Ok(true);
+        }
+        self.flush()?;
+        let mut is_written = false;
+        sender::send(&mut self.connection, &[write], |_, it| is_written = it == Outcome::Written)?;
+        self.incomplete_key = is_written.then(|| key.into());
+        Ok(is_written)
     }
 
     /// Flushes the batch, executes `request`, and returns its reply. An error reply is an `Err`. A
@@ -192,11 +245,14 @@ impl Target {
     }
 
     /// Counts a key that was not batched. If it is skipped, deletes the parts that were written.
-    fn finish_key(&mut self, skip: Option<SkipReason>, expires: bool) -> Result<(), ImportError> {
+    fn finish_key(
+        &mut self,
+        skip: Option<SkipReason>,
+        counts: KeyCounts,
+    ) -> Result<(), ImportError> {
         let written = self.incomplete_key.take();
         let Some(reason) = skip else {
-            self.summary.keys_imported += 1;
-            self.summary.keys_with_ttl += usize::from(expires);
+            counts.add_to(&mut self.summary);
             return Ok(());
         };
         if let Some(key) = written {
@@ -249,11 +305,8 @@ impl KeySink for Target {
     }
 
     fn string(&mut self, key: &[u8], value: &[u8], expiry: Option<i64>) -> Result<(), ImportError> {
-        let request = match expiry {
-            Some(at) => encode_command(&[b"SET", key, value, b"PXAT", at.to_string().as_bytes()]),
-            None => encode_command(&[b"SET", key, value]),
-        };
-        self.queue_key_write(request, key.len() + value.len(), expiry.is_some())
+        let write = KeyWrite::set(self.existing, key, value, expiry);
+        self.queue_key_write(write, KeyCounts::new(key.len() + value.len(), expiry))
     }
 
     fn string_with_metadata(
@@ -268,14 +321,26 @@ impl KeySink for Target {
             None => metadata::is_available(&mut self.connection, &self.info_at_start)?,
         };
         self.stores_metadata = Some(stores_metadata);
+        let counts = KeyCounts::new(key.len() + value.len(), expiry);
         if !stores_metadata {
-            self.summary.dropped_content_type_count += 1;
-            return self.string(key, value, expiry);
+            let write = KeyWrite::set(self.existing, key, value, expiry);
+            return self.queue_key_write(write, KeyCounts { drops_content_type: true, ..counts });
         }
         let time = expiry.map(|at| at.to_string());
         let mut words = vec![&b"PICCOLO.SETWITHMETA"[..], key, value, metadata];
         words.extend(time.iter().flat_map(|at| [b"PXAT", at.as_bytes()]));
-        self.queue_key_write(encode_command(&words), key.len() + value.len(), expiry.is_some())
+        let request = encode_command(&words);
+        if self.existing == ExistingKeys::Replace || counts.bytes <= ELEMENT_BYTES_MAX {
+            return self
+                .queue_key_write(KeyWrite::of_commands(self.existing, key, request), counts);
+        }
+        // It is too long for a transaction, so its start claims the key.
+        let start = KeyWrite::set(self.existing, key, &value[..BATCH_BYTES_TARGET], expiry);
+        if !self.write_first_part(key, start)? {
+            return self.finish_key(Some(SkipReason::Exists), counts);
+        }
+        self.write_now(request)?;
+        self.finish_key(None, counts)
     }
 
     fn collection(&mut self, key: &[u8], kind: Kind, expiry: Option<i64>) -> impl CollectionSink {
@@ -300,15 +365,15 @@ impl KeySink for Target {
     }
 
     fn flush(&mut self) -> Result<(), ImportError> {
-        let mut refusal = None;
-        self.connection.pipeline(&self.batch, |_, reply| match reply {
-            b"+OK\r\n" | [b'*', b'1'..=b'9', ..] => self.summary.keys_imported += 1,
-            _ => refusal = Some(reply.to_vec()),
-        })?;
+        let outcome =
+            sender::send(&mut self.connection, &self.batch, |at, outcome| match outcome {
+                Outcome::Written => self.batch_counts[at].add_to(&mut self.summary),
+                Outcome::Exists => self.summary.count_skipped_keys(SkipReason::Exists, 1),
+            });
         self.batch.clear();
-        self.batch_command_count = 0;
-        self.summary.bytes += std::mem::take(&mut self.batch_bytes) as u64;
-        refusal.map_or(Ok(()), |reply| Err(self.connection.unexpected_reply_error(&reply)))
+        self.batch_counts.clear();
+        (self.batch_command_count, self.batch_bytes) = (0, 0);
+        outcome
     }
 
     fn dry_run<T>(

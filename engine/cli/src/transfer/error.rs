@@ -64,6 +64,18 @@ pub enum ImportError {
     /// This many keys of the source were skipped.
     #[error("{} skipped (--partial accepts that)", count_phrase(*.0, "key was", "keys were"))]
     LeftOut(usize),
+    /// The target has kept its own values for some names of the source.
+    #[error(
+        "the target already has {}, which the import has left unchanged: pass --replace to \
+         overwrite, or --keep-existing to accept that",
+        describe_existing(*keys, *libraries)
+    )]
+    Existing {
+        /// The number of keys.
+        keys: usize,
+        /// The number of function libraries.
+        libraries: usize,
+    },
 }
 
 /// Why a cluster is [unreachable](ImportError::Unreachable): all its addresses lead elsewhere.
@@ -113,10 +125,20 @@ pub(crate) fn writes(count: Option<u64>) -> String {
     )
 }
 
-/// The end of a failed import's message: how many keys it wrote, and that a rerun is safe.
+fn describe_existing(keys: usize, libraries: usize) -> String {
+    let keys = (keys > 0).then(|| count_phrase(keys, "key", "keys"));
+    let libraries =
+        (libraries > 0).then(|| count_phrase(libraries, "function library", "function libraries"));
+    keys.into_iter().chain(libraries).collect::<Vec<_>>().join(" and ")
+}
+
+/// The end of a failed import's message: how many keys it wrote, and how to go on.
 fn describe_imported_keys(keys: usize) -> String {
     match keys {
         0 => "no key was imported".to_owned(),
-        _ => count_phrase(keys, "key was", "keys were") + " imported, and importing again is safe",
+        _ => {
+            count_phrase(keys, "key was", "keys were")
+                + " imported: import again with --replace or --keep-existing"
+        }
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use piccolo_resp::client::{Cause, ServerError};
-use piccolo_resp::value;
 
 use super::translate::Write;
 use super::writer::{Writer, describe};
@@ -30,7 +29,7 @@ pub(super) struct Applier {
     /// The target's `INFO` at the last check.
     baseline: Info,
     string_bytes_max: usize,
-    /// The replies of `FUNCTION LOAD`, which name the copied libraries.
+    /// The names of the copied libraries.
     libraries: BTreeSet<Vec<u8>>,
     pub(super) has_written: bool,
     pub(super) has_field_expiry: bool,
@@ -114,7 +113,7 @@ impl Applier {
                 RetryingConnection::to_known_server(master.clone(), self.sides.timeout);
             sources.push((Info::fetch(&mut source)?, source));
         }
-        for name in self.libraries.iter().filter_map(|reply| value::bulk(reply)) {
+        for name in &self.libraries {
             let reply = self.control.call(&[b"FUNCTION", b"DELETE", name])?;
             if ServerError::of_reply(&reply)
                 .is_some_and(|it| it != ServerError::Generic(Cause::NoSuchLibrary))

@@ -85,8 +85,7 @@ impl Snapshot<'_> {
                     Ok(writer.finish()?)
                 }
                 Content::Collection(key, kind) => {
-                    let writer =
-                        CollectionWriter::new(target, &key, kind, expiry).with_restore()?;
+                    let writer = CollectionWriter::new(target, &key, kind, expiry).with_restore();
                     self.load_collection(reader, writer, has_field_expiry)
                 }
                 Content::Other(_) if let Some((key, Ok(value))) = reader.take_module() => {

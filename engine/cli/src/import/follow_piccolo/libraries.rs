@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use piccolo_rdb::functions;
 use piccolo_resp::client::ServerError;
-use piccolo_resp::value;
 use piccolo_text::plural::count_phrase;
 
 use crate::export::library_obstacles;
@@ -49,8 +48,7 @@ impl Libraries {
             }
         }
         let Summary { imported_libraries, skipped_library_count, notes, .. } = &target.summary;
-        self.names
-            .extend(imported_libraries.iter().filter_map(|it| value::bulk(it)).map(Vec::from));
+        self.names.extend(imported_libraries.iter().cloned());
         if *skipped_library_count > 0 {
             for note in notes {
                 print_line(note);

@@ -25,8 +25,10 @@ pub(crate) struct Summary {
     /// The size of the keys and values written.
     pub(crate) bytes: u64,
     pub(crate) duration_seconds: u32,
-    /// The target's replies with the names of the loaded function libraries.
+    /// The names of the loaded function libraries.
     pub(crate) imported_libraries: BTreeSet<Vec<u8>>,
+    /// The names under which the target keeps other code.
+    pub(crate) existing_libraries: BTreeSet<Vec<u8>>,
     pub(crate) skipped_library_count: usize,
     /// Whether the source has libraries, but refuses to list them.
     pub(crate) has_unreadable_libraries: bool,
@@ -41,6 +43,9 @@ pub(crate) enum SkipReason {
     /// It had expired, or it was deleted or replaced at the source while it was read.
     #[error("that had expired")]
     Expired,
+    /// The target has a key of this name, which stays.
+    #[error("that the target already has")]
+    Exists,
     /// Its type, of this name, is not imported.
     #[error("of type {0}: the import does not support that type")]
     Type(String),
@@ -89,11 +94,11 @@ impl SkipReason {
 
 impl Summary {
     /// Adds `keys` to the count for `reason`. Once there are `SKIP_REASONS_MAX` reasons, a new one
-    /// other than `Expired` counts as `Other`.
+    /// other than `Expired` or `Exists` counts as `Other`.
     pub(crate) fn count_skipped_keys(&mut self, reason: SkipReason, keys: usize) {
         let has_line = self.skipped_keys_by_reason.len() < SKIP_REASONS_MAX
             || self.skipped_keys_by_reason.contains_key(&reason)
-            || reason == SkipReason::Expired;
+            || matches!(reason, SkipReason::Expired | SkipReason::Exists);
         *self
             .skipped_keys_by_reason
             .entry(if has_line { reason } else { SkipReason::Other })
@@ -105,6 +110,10 @@ impl Summary {
         self.skipped_keys_by_reason.keys().find(|it| **it != SkipReason::Expired)
     }
 
+    pub(crate) fn existing_key_count(&self) -> usize {
+        self.skipped_keys_by_reason.get(&SkipReason::Exists).copied().unwrap_or(0)
+    }
+
     /// The highest database whose keys were skipped.
     pub(crate) fn last_skipped_database(&self) -> Option<u64> {
         self.skipped_keys_by_reason.keys().rev().find_map(|reason| match reason {
@@ -113,11 +122,11 @@ impl Summary {
         })
     }
 
-    /// The number of skipped keys that count as a loss. Expired keys do not, nor do keys of other
-    /// databases if the user chose one.
+    /// The number of skipped keys that count as a loss. Expired and existing keys do not, nor do
+    /// keys of other databases if the user chose one.
     pub(crate) fn missed(&self, database_is_chosen: bool) -> usize {
         let missed = self.skipped_keys_by_reason.iter().map(|(reason, keys)| match reason {
-            SkipReason::Expired => 0,
+            SkipReason::Expired | SkipReason::Exists => 0,
             SkipReason::Database(_) if database_is_chosen => 0,
             _ => *keys,
         });
@@ -137,6 +146,10 @@ impl fmt::Display for Summary {
         }
         for (reason, keys) in &self.skipped_keys_by_reason {
             writeln!(out, "skipped {} {reason}", count_phrase(*keys, "key", "keys"))?;
+        }
+        if let count @ 1.. = self.existing_libraries.len() {
+            let libraries = count_phrase(count, "function library", "function libraries");
+            writeln!(out, "skipped {libraries} that the target already has with other code")?;
         }
         if self.hashes_with_field_ttl > 0 {
             let hashes = count_phrase(self.hashes_with_field_ttl, "hash has", "hashes have");

@@ -6,6 +6,7 @@ use piccolo_schema::collection::{CollectionType, Kind, PageCursor};
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
 use super::filters::{self, Filter};
+use super::recent_keys::RecentKeys;
 use super::stream::{self, DUMP_BYTES_MAX};
 use super::{documents, field_expiry};
 use crate::import::keys::expiry::is_deferred;
@@ -82,9 +83,11 @@ pub(super) fn copy_database(
     if info.is_piccolo() && !reads.reads_metadata {
         target.summary().notes.insert(UNREAD_CONTENT_TYPES_NOTE.into());
     }
+    let mut recent = RecentKeys::default();
     bulk::scan(source, None, |source, keys| {
+        let keys: Vec<_> = keys.iter().copied().filter(|key| recent.insert(key)).collect();
         let mut scan = SourceScan::new(source, reads, target, digest);
-        scan.copy_page(keys)?;
+        scan.copy_page(&keys)?;
         if info.is_piccolo() && scan.has_deferred_ttls {
             target.summary().notes.insert(DEFERRED_TTL_NOTE.into());
         }

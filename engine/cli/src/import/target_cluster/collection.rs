@@ -1,16 +1,19 @@
 //! Writes a hash, list, set or sorted set to the target in chunks.
 
+use std::collections::BTreeSet;
+
 use piccolo_rdb::{Format, encode, payload};
 use piccolo_resp::value;
 use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Chunk, Kind};
 
-use super::Target;
+use super::key_write::KeyWrite;
 use super::stream::StreamSupport;
+use super::{ExistingKeys, KeyCounts, Target};
 use crate::import::keys::CollectionSink;
 use crate::import::keys::summary::SkipReason;
 use crate::transfer::error::ImportError;
 use crate::transfer::progress::unix_millis;
-use crate::transfer::remote::socket::{Request, encode_command};
+use crate::transfer::remote::socket::Request;
 
 /// Maximum size of an element (a field with its value) for a Piccolo target: a transaction's
 /// 64 MiB, less overhead.
@@ -35,6 +38,8 @@ pub(crate) struct CollectionWriter<'t, 'a> {
     /// The total length of the buffered strings.
     bytes: usize,
     skip_reason: Option<SkipReason>,
+    /// The target has the key. The source still reads it to its end, for its checksum.
+    is_existing: bool,
     uses_restore: bool,
 }
 
@@ -55,23 +60,31 @@ impl<'t, 'a> CollectionWriter<'t, 'a> {
             has_field_ttl: false,
             bytes: 0,
             skip_reason: None,
+            is_existing: false,
             uses_restore: false,
         }
     }
 
-    /// Writes a collection of one chunk with RESTORE if the target can. A transaction waits for the
-    /// connection's earlier replies, which costs a round trip between nodes for each key. No
-    /// element may be added twice.
-    pub(crate) fn with_restore(self) -> Result<Self, ImportError> {
-        let support = StreamSupport::of(self.target, self.chunk.key)?;
-        Ok(Self { uses_restore: matches!(support, StreamSupport::InParts), ..self })
+    /// Writes the first chunk with RESTORE if the target can, even if it replaces keys. A
+    /// transaction waits for the connection's earlier replies, which costs a round trip between
+    /// nodes for each key.
+    pub(crate) fn with_restore(self) -> Self {
+        Self { uses_restore: true, ..self }
     }
 
     /// Writes the buffered elements, waits for the reply, and clears the buffer. Marks the
     /// collection as skipped if it has expired, or if the target has lost the earlier chunks.
     fn write_chunk(&mut self) -> Result<(), ImportError> {
-        let results = self.target.write_now(self.request())?;
-        self.target.incomplete_key = Some(self.chunk.key.into());
+        let mut results = Vec::new();
+        if self.chunk.offset > 0 {
+            results = self.target.write_now(self.request(|_| true))?;
+        } else {
+            let write = self.first_write()?;
+            if !self.target.write_first_part(self.chunk.key, write)? {
+                self.is_existing = true;
+                return Ok(());
+            }
+        }
         let found = value::array_items(&results).and_then(|mut all| value::integer(all.next()?));
         if self.chunk.has_expired(unix_millis() as u64) {
             self.skip(SkipReason::Expired);
@@ -89,22 +102,39 @@ impl<'t, 'a> CollectionWriter<'t, 'a> {
         Ok(())
     }
 
-    /// The transaction that writes the buffered elements as one chunk.
-    fn request(&self) -> Request {
+    /// Those commands of the transaction for the buffered elements whose names are selected.
+    fn request(&self, is_selected: impl Fn(&[u8]) -> bool) -> Request {
         let mut request = Request::default();
         let (strings, expiries) = (&self.buffered_element_strings, &self.buffered_expiries);
-        self.chunk.write_with_field_expiry(strings, expiries, |words| request.push(words));
+        self.chunk.write_with_field_expiry(strings, expiries, |words| {
+            if is_selected(words[0]) {
+                request.push(words);
+            }
+        });
         request
     }
 
-    /// The RESTORE of the buffered elements, if it is enabled and fits.
-    fn restore_request(&self) -> Option<Request> {
-        if !self.uses_restore {
-            return None;
+    /// Creates the key with the buffered elements. RESTORE needs no WATCH to keep an existing key.
+    fn first_write(&mut self) -> Result<KeyWrite, ImportError> {
+        let (existing, key) = (self.target.existing, self.chunk.key);
+        if (self.uses_restore || existing == ExistingKeys::Keep)
+            && StreamSupport::of(self.target, key)? == StreamSupport::InParts
+            && !self.has_repeated_element()
+            && let Some(payload) = self.payload()
+            && payload.len() <= self.target.string_bytes_max
+        {
+            let expiry = self.chunk.expires_at_ms.map(|at| at as i64);
+            return Ok(KeyWrite::restore(existing, key, &payload, expiry));
         }
-        let payload = self.payload().filter(|it| it.len() <= self.target.string_bytes_max)?;
-        let time = self.chunk.expires_at_ms.unwrap_or(0).to_string().into_bytes();
-        Some(encode_command(&[b"RESTORE", self.chunk.key, &time, &payload, b"REPLACE", b"ABSTTL"]))
+        let commands = self.request(|name| name != b"MULTI" && name != b"EXEC");
+        Ok(KeyWrite::of_commands(existing, key, commands))
+    }
+
+    /// A scan may return an element twice, which RESTORE refuses.
+    fn has_repeated_element(&self) -> bool {
+        let (kind, mut seen) = (self.chunk.kind, BTreeSet::new());
+        let mut names = self.buffered_element_strings.iter().step_by(kind.width());
+        kind != Kind::List && !names.all(|name| seen.insert(name))
     }
 
     fn payload(&self) -> Option<Vec<u8>> {
@@ -147,6 +177,9 @@ impl CollectionSink for CollectionWriter<'_, '_> {
         element: &[impl AsRef<[u8]>],
         expiry: Option<i64>,
     ) -> Result<(), ImportError> {
+        if self.is_existing {
+            return Ok(());
+        }
         let lengths = || element.iter().map(|string| string.as_ref().len());
         let bytes: usize = lengths().sum();
         if lengths().any(|one| one > self.target.string_bytes_max)
@@ -186,20 +219,21 @@ impl CollectionSink for CollectionWriter<'_, '_> {
     /// Writes the last chunk, or queues it if it is the only one. If the collection is skipped,
     /// deletes what was already written.
     fn finish(mut self) -> Result<(), ImportError> {
-        let (key, expires) = (self.chunk.key, self.chunk.expires_at_ms.is_some());
+        if self.is_existing {
+            return self.target.finish_key(Some(SkipReason::Exists), KeyCounts::default());
+        }
         if self.buffered_element_strings.is_empty() {
             self.skip(SkipReason::Expired);
         }
-        if self.is_not_skipped() && self.chunk.offset > 0 {
-            self.write_chunk()?;
+        let (expires, has_field_ttl) = (self.chunk.expires_at_ms.is_some(), self.has_field_ttl);
+        let counts = KeyCounts { expires, has_field_ttl, ..KeyCounts::default() };
+        if self.is_not_skipped() && self.chunk.offset == 0 {
+            let (write, bytes) = (self.first_write()?, self.chunk.key.len() + self.bytes);
+            return self.target.queue_key_write(write, KeyCounts { bytes, ..counts });
         }
         if self.is_not_skipped() {
-            self.target.summary.hashes_with_field_ttl += usize::from(self.has_field_ttl);
-            if self.chunk.offset == 0 {
-                let request = self.restore_request().unwrap_or_else(|| self.request());
-                return self.target.queue_key_write(request, key.len() + self.bytes, expires);
-            }
+            self.write_chunk()?;
         }
-        self.target.finish_key(self.skip_reason, expires)
+        self.target.finish_key(self.skip_reason, counts)
     }
 }

@@ -6,14 +6,15 @@ use piccolo_rdb::module::DocumentOrFilter;
 use piccolo_resp::client::{Cause, ServerError};
 use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CollectionType};
 
-use super::Target;
 use super::collection::ELEMENT_BYTES_MAX;
+use super::key_write::KeyWrite;
 use super::stream::StreamSupport;
+use super::{KeyCounts, Target};
 use crate::import::keys::KeySink as _;
 use crate::import::keys::summary::SkipReason;
 use crate::transfer::error::ImportError;
 use crate::transfer::progress::unix_millis;
-use crate::transfer::remote::socket::{Request, encode_command};
+use crate::transfer::remote::socket::encode_command;
 
 /// Why the target cannot store this type, if it cannot. Asks once, with a read of `key`.
 pub(crate) fn refusal(
@@ -36,7 +37,7 @@ pub(crate) fn refusal(
     Ok((!target.stores_type[kind.name()]).then_some(SkipReason::NotInTarget(kind.name(), advice)))
 }
 
-/// Replaces the key, and counts it as imported or skipped.
+/// Writes the key, and counts it as imported or skipped.
 pub(super) fn write(
     target: &mut Target,
     key: &[u8],
@@ -47,14 +48,14 @@ pub(super) fn write(
         target.skip(reason);
         return Ok(());
     }
-    let (bytes, time) = (key.len() + value.bytes().len(), expiry.unwrap_or(0).to_string());
-    if bytes <= CHUNK_BYTES_TARGET
+    let counts = KeyCounts::new(key.len() + value.bytes().len(), expiry);
+    if counts.bytes <= CHUNK_BYTES_TARGET
         && !matches!(StreamSupport::of(target, key)?, StreamSupport::Refused(_))
         && let payload = value.to_payload()
         && payload.len() <= target.string_bytes_max
     {
-        let words = [b"RESTORE", key, time.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
-        return target.queue_key_write(encode_command(&words), bytes, expiry.is_some());
+        let write = KeyWrite::restore(target.existing, key, &payload, expiry);
+        return target.queue_key_write(write, counts);
     }
     let skip_reason = match value {
         DocumentOrFilter::Document(text) => write_document(target, key, text.as_bytes(), expiry)?,
@@ -62,8 +63,7 @@ pub(super) fn write(
             write_filter(target, key, header, bitmap, expiry)?
         }
     };
-    target.summary.bytes += if skip_reason.is_none() { bytes as u64 } else { 0 };
-    target.finish_key(skip_reason, expiry.is_some())
+    target.finish_key(skip_reason, counts)
 }
 
 fn write_document(
@@ -72,13 +72,16 @@ fn write_document(
     text: &[u8],
     expiry: Option<i64>,
 ) -> Result<Option<SkipReason>, ImportError> {
-    let set = [b"JSON.SET", key, b".", text];
-    if text.len() <= ELEMENT_BYTES_MAX {
-        return target.write_now(replacement(&set, expiry)).map(|_| None);
+    let fits_transaction = text.len() <= ELEMENT_BYTES_MAX;
+    let first: &[u8] = if fits_transaction { text } else { b"null" };
+    if !create(target, &[b"JSON.SET", key, b".", first], expiry)? {
+        return Ok(Some(SkipReason::Exists));
     }
-    // It is too long for a transaction.
-    target.write_now(encode_command(&[b"DEL", key]))?;
-    target.write_now(encode_command(&set))?;
+    if fits_transaction {
+        return Ok(None);
+    }
+    target.write_now(encode_command(&[b"JSON.SET", key, b".", text]))?;
+    // The key may have expired between the two writes.
     if let Some(at) = expiry {
         target.write_now(encode_command(&[b"PEXPIREAT", key, at.to_string().as_bytes()]))?;
     }
@@ -96,8 +99,9 @@ fn write_filter(
     if encoded.len() > chunk_bytes {
         return Ok(Some(SkipReason::TooLong(target.string_bytes_max)));
     }
-    target.write_now(replacement(&[b"BF.LOADCHUNK", key, b"1", &encoded], expiry))?;
-    target.incomplete_key = Some(key.into());
+    if !create(target, &[b"BF.LOADCHUNK", key, b"1", &encoded], expiry)? {
+        return Ok(Some(SkipReason::Exists));
+    }
     let layers = header.layer_ranges().map(|(_, it)| &bitmap[it.start as usize..it.end as usize]);
     let mut cursor = 1;
     for chunk in layers.flat_map(|layer| layer.chunks(chunk_bytes)) {
@@ -123,14 +127,17 @@ fn write_filter(
     Ok(None)
 }
 
-/// A transaction that replaces the key of the command `create`, so that it can be repeated.
-fn replacement(create: &[&[u8]], expiry: Option<i64>) -> Request {
-    let (key, mut request) = (create[1], encode_command(&[b"MULTI"]));
-    request.push(&[b"DEL", key]);
-    request.push(create);
+/// Creates the key of `command` in a repeatable way. Returns false if the key exists and stays.
+fn create(
+    target: &mut Target,
+    command: &[&[u8]],
+    expiry: Option<i64>,
+) -> Result<bool, ImportError> {
+    let key = command[1];
+    let mut commands = encode_command(&[b"DEL", key]);
+    commands.push(command);
     if let Some(at) = expiry {
-        request.push(&[b"PEXPIREAT", key, at.to_string().as_bytes()]);
+        commands.push(&[b"PEXPIREAT", key, at.to_string().as_bytes()]);
     }
-    request.push(&[b"EXEC"]);
-    request
+    target.write_first_part(key, KeyWrite::of_commands(target.existing, key, commands))
 }

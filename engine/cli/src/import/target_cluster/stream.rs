@@ -10,13 +10,14 @@ use piccolo_resp::value;
 use piccolo_schema::collection::CHUNK_BYTES_TARGET;
 
 use self::encoded::EncodedEntries;
-use super::Target;
+use super::key_write::KeyWrite;
+use super::{KeyCounts, Target};
 use crate::import::keys::summary::SkipReason;
 use crate::import::keys::{KeySink as _, StreamSink};
 use crate::output;
 use crate::transfer::error::ImportError;
 use crate::transfer::progress::unix_millis;
-use crate::transfer::remote::socket::{Request, encode_command};
+use crate::transfer::remote::socket::encode_command;
 
 /// At least what a payload needs for a field besides its name and value, or for an entry's id.
 const FIELD_OVERHEAD_BYTES: usize = 32;
@@ -136,14 +137,21 @@ impl<'t, 'a> StreamWriter<'t, 'a> {
 
     /// Waits for the reply, since retries could reorder the parts.
     fn write_part(&mut self, state: &State) -> Result<(), ImportError> {
-        let Some((request, bytes)) = self.request(state) else { return Ok(()) };
+        let Some(payload) = self.payload(state) else { return Ok(()) };
         self.target.flush()?;
-        match self.target.write_now(request) {
-            Ok(_) => {
+        let is_written = if self.written_entry_count.is_some() {
+            let merge = encode_command(&[b"RESTORE", self.key, b"0", &payload, b"MERGE"]);
+            self.target.write_now(merge).map(|_| true)
+        } else {
+            let write = self.first_write(&payload);
+            self.target.write_first_part(self.key, write)
+        };
+        match is_written {
+            Ok(true) => {
                 *self.written_entry_count.get_or_insert(0) += self.entries.count();
-                self.target.incomplete_key = Some(self.key.into());
-                self.target.summary.bytes += bytes as u64;
+                self.target.summary.bytes += (self.key.len() + payload.len()) as u64;
             }
+            Ok(false) => self.skip(SkipReason::Exists),
             Err(ImportError::Refused(_, why)) => match ServerError::of(&why) {
                 ServerError::Generic(Cause::NoSuchKey) => self.skip_as_lost(),
                 ServerError::Generic(Cause::BadPayload)
@@ -161,8 +169,8 @@ impl<'t, 'a> StreamWriter<'t, 'a> {
         Ok(())
     }
 
-    /// The RESTORE of the buffered entries and `state`, and its size; `None` if the key is skipped.
-    fn request(&mut self, state: &State) -> Option<(Request, usize)> {
+    /// The payload of the buffered entries and `state`; `None` if the key is skipped.
+    fn payload(&mut self, state: &State) -> Option<Vec<u8>> {
         if self.skip_reason.is_some() {
             return None;
         }
@@ -172,13 +180,11 @@ impl<'t, 'a> StreamWriter<'t, 'a> {
             self.skip_as_too_large();
             return None;
         }
-        let (key, at) = (self.key, self.expiry.unwrap_or(0).to_string());
-        let request = if self.written_entry_count.is_some() {
-            encode_command(&[b"RESTORE", key, b"0", &payload, b"MERGE"])
-        } else {
-            encode_command(&[b"RESTORE", key, at.as_bytes(), &payload, b"REPLACE", b"ABSTTL"])
-        };
-        Some((request, key.len() + payload.len()))
+        Some(payload)
+    }
+
+    fn first_write(&self, payload: &[u8]) -> KeyWrite {
+        KeyWrite::restore(self.target.existing, self.key, payload, self.expiry)
     }
 
     /// A target without fsync can lose an acknowledged part and keep the earlier ones.
@@ -239,8 +245,10 @@ impl StreamSink for StreamWriter<'_, '_> {
         match &states[..] {
             [] => self.skip(SkipReason::Expired),
             [state] if self.written_entry_count.is_none() && self.is_sure_to_fit(state) => {
-                if let Some((request, bytes)) = self.request(state) {
-                    return self.target.queue_key_write(request, bytes, self.expiry.is_some());
+                if let Some(payload) = self.payload(state) {
+                    let counts = KeyCounts::new(self.key.len() + payload.len(), self.expiry);
+                    let write = self.first_write(&payload);
+                    return self.target.queue_key_write(write, counts);
                 }
             }
             _ => {
@@ -251,7 +259,7 @@ impl StreamSink for StreamWriter<'_, '_> {
                 self.check_length()?;
             }
         }
-        self.target.finish_key(self.skip_reason, self.expiry.is_some())
+        self.target.finish_key(self.skip_reason, KeyCounts::new(0, self.expiry))
     }
 }
 

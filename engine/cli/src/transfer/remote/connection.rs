@@ -1,6 +1,7 @@
 //! A connection that reconnects and retries on transient errors, so every request of an import must
 //! be idempotent.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, OnceLock};
@@ -36,6 +37,8 @@ pub(crate) struct RetryingConnection {
     selected_database: u64,
     /// How many sockets it has opened. The server keeps some state only for one, such as tracking.
     pub(crate) socket_count: u64,
+    /// Grows whenever a request may have been executed without a reply that says so.
+    pub(crate) unknown_outcome_count: u64,
     /// Until the server has replied once, a failed connection is taken for a wrong address.
     has_server_ever_replied: bool,
     /// Whether a server that cannot be reached at first may still be starting.
@@ -51,11 +54,17 @@ pub(crate) struct RetryingConnection {
 /// Why an attempt did not get all its replies.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-enum AttemptError {
+pub(crate) enum AttemptError {
     Socket(#[from] io::Error),
     /// An error reply that is worth a retry, such as `LOADING`; holds the text to show.
     Transient(String),
     Permanent(ImportError),
+}
+
+/// The state of the retries of some requests.
+struct Retries {
+    deadline: Deadline,
+    has_printed: bool,
 }
 
 impl RetryingConnection {
@@ -75,6 +84,7 @@ impl RetryingConnection {
             last_refusal: None,
             selected_database: 0,
             socket_count: 0,
+            unknown_outcome_count: 0,
             has_server_ever_replied: false,
             waits_for_start: false,
             reconnects_if_read_only: false,
@@ -136,29 +146,63 @@ impl RetryingConnection {
     /// progress.
     pub(crate) fn pipeline(
         &mut self,
-        requests: &[Request],
+        requests: &[impl Borrow<Request>],
         mut each: impl FnMut(usize, &[u8]),
     ) -> Result<(), ImportError> {
         let mut pending: VecDeque<usize> = (0..requests.len()).collect();
-        let (mut deadline, mut has_printed) = (Deadline::after(self.timeout), false);
-        self.last_refusal = None;
+        let mut retries = self.begin_retries();
         loop {
             let before = pending.len();
             let Err(failure) = self.try_each_address(requests, &mut pending, &mut each) else {
                 return Ok(());
             };
-            let (reason, seconds) = (self.retry_reason(failure)?, self.timeout.as_secs());
             if pending.len() < before {
-                deadline = Deadline::after(self.timeout);
+                retries.deadline = Deadline::after(self.timeout);
             }
-            if deadline.remaining().is_none() || interrupt::is_requested() {
-                return Err(self.timeout_error(reason));
-            }
-            if self.shows_progress() && !std::mem::replace(&mut has_printed, true) {
-                print_line(&format!("waiting up to {seconds} s for {}: {reason}", self.address));
-            }
-            pause(RETRY_INTERVAL);
+            self.pause_before_retry(failure, &mut retries)?;
         }
+    }
+
+    /// Repeats `attempt` as a whole, for requests that depend on the state of one socket.
+    pub(crate) fn retry(
+        &mut self,
+        mut attempt: impl FnMut(&mut Self) -> Result<(), AttemptError>,
+    ) -> Result<(), ImportError> {
+        let mut retries = self.begin_retries();
+        while let Err(failure) = attempt(self) {
+            self.pause_before_retry(failure, &mut retries)?;
+        }
+        Ok(())
+    }
+
+    /// As [`Self::call_all`] without retries. If it succeeds, the next call uses the same socket.
+    pub(crate) fn try_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, AttemptError> {
+        let mut replies = vec![Vec::new(); requests.len()];
+        let mut store = |at: usize, reply: &[u8]| replies[at] = reply.to_vec();
+        self.try_pending_requests(requests, &mut (0..requests.len()).collect(), &mut store)?;
+        Ok(replies)
+    }
+
+    fn begin_retries(&mut self) -> Retries {
+        self.last_refusal = None;
+        Retries { deadline: Deadline::after(self.timeout), has_printed: false }
+    }
+
+    /// Fails if `failure` is permanent, or the time is up.
+    fn pause_before_retry(
+        &self,
+        failure: AttemptError,
+        retries: &mut Retries,
+    ) -> Result<(), ImportError> {
+        let (reason, seconds) = (self.retry_reason(failure)?, self.timeout.as_secs());
+        if retries.deadline.remaining().is_none() || interrupt::is_requested() {
+            return Err(self.timeout_error(reason));
+        }
+        if self.shows_progress() && !std::mem::replace(&mut retries.has_printed, true) {
+            print_line(&format!("waiting up to {seconds} s for {}: {reason}", self.address));
+        }
+        pause(RETRY_INTERVAL);
+        Ok(())
     }
 
     /// Never names an address of another cluster as the server, since advice may refer to it.
@@ -206,7 +250,7 @@ impl RetryingConnection {
     /// resolved at each connection.
     fn try_each_address(
         &mut self,
-        requests: &[Request],
+        requests: &[impl Borrow<Request>],
         pending: &mut VecDeque<usize>,
         each: &mut impl FnMut(usize, &[u8]),
     ) -> Result<(), AttemptError> {
@@ -228,7 +272,7 @@ impl RetryingConnection {
     /// `each`. Requests that got a transient error or no reply stay in `pending`.
     fn try_pending_requests(
         &mut self,
-        requests: &[Request],
+        requests: &[impl Borrow<Request>],
         pending: &mut VecDeque<usize>,
         each: &mut impl FnMut(usize, &[u8]),
     ) -> Result<(), AttemptError> {
@@ -244,10 +288,12 @@ impl RetryingConnection {
             }
             self.selected_database = self.database();
         }
-        socket.send(pending.iter().map(|at| &requests[*at]))?;
+        // It is taken back once all replies have arrived.
+        self.unknown_outcome_count += 1;
+        socket.send(pending.iter().map(|at| requests[*at].borrow()))?;
         let mut outcome = Ok(());
         for _ in 0..pending.len() {
-            let reply = &*socket.receive_result(&requests[pending[0]])?;
+            let reply = &*socket.receive_result(requests[pending[0]].borrow())?;
             self.has_server_ever_replied = true;
             if self.reconnects_if_read_only
                 && ServerError::of_reply(reply) == Some(ServerError::ReadOnly)
@@ -258,12 +304,15 @@ impl RetryingConnection {
                 if outcome.is_ok() {
                     self.last_refusal = Some((self.address.clone(), failure.to_string()));
                 }
+                let is_unknown = ServerError::of_reply(reply) == Some(ServerError::OutcomeUnknown);
+                self.unknown_outcome_count += u64::from(is_unknown);
                 outcome = Err(failure);
                 pending.rotate_left(1);
             } else if let Some(at) = pending.pop_front() {
                 each(at, reply);
             }
         }
+        self.unknown_outcome_count -= 1;
         self.socket = Some(socket);
         outcome
     }
