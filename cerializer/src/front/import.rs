@@ -19,7 +19,7 @@ use crate::http::document::line::DocumentLine;
 use crate::http::envelope::json;
 use crate::http::json::BYTE_ORDER_MARK;
 use crate::http::operation::{Action, Operation};
-use crate::http::problem::{Kind, Problem};
+use crate::http::problem::{Kind, Problem, Subkind};
 use crate::http::reply::{Reply, whole};
 use crate::http::{item, query, route};
 use crate::upstream::answer::Answer;
@@ -32,7 +32,7 @@ const _: () = assert!(LINE_BYTES_MAX > VALUE_BYTES_MAX / 3 * 4 + (512 << 10));
 struct Import<'a> {
     service: &'a Service,
     database: Database,
-    /// Whether a key that already exists is left as it is (`existing=keep`).
+    /// Whether a key that already exists is left as it is, as without `existing=replace`.
     keep_existing: bool,
     /// The number of the next line, from 1.
     line: u64,
@@ -45,7 +45,7 @@ struct Import<'a> {
 #[derive(Default, Serialize)]
 struct ImportedKeyCounts {
     imported: u64,
-    /// Keys that already existed and were not overwritten (`existing=keep`).
+    /// Keys that already existed and were not overwritten.
     kept: u64,
     /// Imported keys that had already expired.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -56,6 +56,16 @@ struct ImportedKeyCounts {
 }
 
 impl ImportedKeyCounts {
+    /// The request has not said what should happen to the keys that were kept.
+    fn conflict(&self) -> Problem {
+        let detail = format!(
+            "existing keys were left unchanged ({} kept, {} imported): add ?existing=replace to \
+             overwrite them, or ?existing=keep to accept that",
+            self.kept, self.imported
+        );
+        Problem::of_subkind(Subkind::KeysExist, detail)
+    }
+
     fn count_imported_key(&mut self, is_expired: bool) {
         self.imported += 1;
         if is_expired {
@@ -71,10 +81,11 @@ impl Service {
         let database = route::database(request.uri().path())?;
         let [existing] = query::parse(request.uri().query(), ["existing"])?;
         let keep_existing = match existing.as_deref() {
-            None | Some(b"replace") => false,
-            Some(b"keep") => true,
+            Some(b"replace") => false,
+            None | Some(b"keep") => true,
             Some(_) => return Err(Problem::bad_request("existing: write replace or keep")),
         };
+        let has_chosen = existing.is_some();
         let _permit = self.admission.try_import_export_permit()?;
         let mut import = Import {
             service: self,
@@ -85,6 +96,7 @@ impl Service {
             current_collection: None,
         };
         match import.import_body(request.into_body()).await {
+            Ok(()) if !has_chosen && import.counts.kept > 0 => Err(import.counts.conflict()),
             Ok(()) => Ok(whole(StatusCode::OK, "application/json", json(&import.counts))),
             Err(problem) => Err(problem.at_line(import.line)),
         }

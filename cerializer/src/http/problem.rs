@@ -328,6 +328,8 @@ pub(crate) enum Subkind {
     NoSuchValue,
     Conflict,
     UnsupportedPatch,
+    /// It has the type `conflict`, and only a title of its own.
+    KeysExist,
     /// This and [`Self::DiskFault`] have the type `busy`, and only a title of their own.
     ReadOnly,
     DiskFault,
@@ -345,6 +347,7 @@ impl Subkind {
             Self::UnsupportedPatch => {
                 (Kind::EncodedBody, "unsupported-patch", "Unsupported patch format")
             }
+            Self::KeysExist => (Kind::WrongType, "conflict", "Some keys already exist"),
             Self::ReadOnly => (Kind::Busy, "busy", "Read-only"),
             Self::DiskFault => (Kind::Busy, "busy", "A disk is full or failing"),
         }

@@ -11,7 +11,7 @@ APP = "https://app.example"
 WRITES = {
     "/v1/kv/k?op=incr": None,
     "/v1/batch": {"ops": [op("incr", "k")]},
-    "/v1/bulk": {"key": "k", "value": "1"},
+    "/v1/bulk?existing=replace": {"key": "k", "value": "1"},
     "/v1/channels/c": "message",
     "/": ["INCR", "k"],
     "/pipeline": [["INCR", "k"]],

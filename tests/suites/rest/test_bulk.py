@@ -34,10 +34,28 @@ def test_an_export_brings_everything_back(rest, node):
     assert redis.call_all([("PEXPIRETIME", "text"), ("GET", "")]) == [end, b"no name"]
 
 
+def test_an_import_overwrites_only_when_asked(rest: Gateway) -> None:
+    lines = [
+        {"key": "a", "value": "old"},
+        {"key": "b", "type": "list", "elements": ["old"]},
+        {"key": "b", "type": "list", "offset": 1, "elements": ["old"]},
+        {"key": "c", "document": "old"},
+        {"key": "d", "value": "old"},
+    ]
+    body = "\n".join(map(json.dumps, lines))
+    for key in "abc":
+        rest.put(key, "new")
+    answer = rest.ask("POST", "/v1/bulk", body)
+    assert answer.status == 409 and "(3 kept, 1 imported)" in answer.json["detail"]
+    assert [rest.get(key).body for key in "abcd"] == [b"new", b"new", b"new", b"old"]
+    assert rest.ask("POST", "/v1/bulk?existing=replace", body).json == {"imported": 4, "kept": 0}
+    assert rest.get("a").body == b"old"
+
+
 def test_a_file_from_windows_is_read_however_it_is_cut(rest):
     text = b'\xef\xbb\xbf{"key":"a","value":"1"}\r\n\r\n{"key":"a","value":"2"}'
     for body in (text, text[:3] + b"\r\n" + text[3:], (bytes([byte]) for byte in text)):
-        assert rest.ask("POST", "/v1/bulk", body).json["imported"] == 2
+        assert rest.ask("POST", "/v1/bulk?existing=replace", body).json["imported"] == 2
         assert rest.get("a").body == b"2"
 
 
@@ -94,7 +112,8 @@ def test_memory_does_not_grow_with_what_passes(rest, node):
     line = rest.ask("GET", "/v1/bulk?prefix=long").body
     text = json.dumps({"key": "long", "value": ("v" * 63 + "\n") * MIB}).encode()
     node.connect().call("FLUSHALL")
-    assert rest.ask("POST", "/v1/bulk", iter([text, b"\n", line])).json["imported"] == 2
+    answer = rest.ask("POST", "/v1/bulk?existing=replace", iter([text, b"\n", line]))
+    assert answer.json["imported"] == 2
     is_same = rest.get("long").body == value
     print(f"and a value of 64 MiB: {rest.resident_bytes_peak() // MIB} MiB")
     assert is_same and rest.resident_bytes_peak() < MEMORY_BYTES_MAX
@@ -114,5 +133,6 @@ def test_what_is_no_ndjson_is_told_what_it_is(rest):
 
 def test_lines_that_have_expired_are_counted(rest):
     lines = LINE + b'{"key":"a","value":"2","expires_at_ms":1700000000000}'
-    assert rest.ask("POST", "/v1/bulk", lines).json == {"imported": 2, "kept": 0, "expired": 1}
+    counts = rest.ask("POST", "/v1/bulk?existing=replace", lines).json
+    assert counts == {"imported": 2, "kept": 0, "expired": 1}
     assert rest.get("a").status == 404

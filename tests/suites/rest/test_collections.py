@@ -102,13 +102,13 @@ def test_an_export_brings_them_back_however_often_it_is_imported(rest, node, kin
     redis.call_all([("FLUSHDB",), ("SET", "many", "in the way")])
     assert rest.ask("POST", f"{path}?existing=keep", lines).json == {"imported": 2, "kept": 1}
     assert redis.call("GET", "many") == b"in the way"
-    assert rest.ask("POST", path, lines).json == {"imported": 3, "kept": 0}
+    assert rest.ask("POST", f"{path}?existing=replace", lines).json == {"imported": 3, "kept": 0}
     is_same = [held(redis, key) for key in samples] == before
     assert is_same and rest.resident_bytes_peak() < 200 * MIB
 
 
 def test_a_line_of_a_list_may_come_twice_but_not_be_missing(rest, node):
-    def send(*offsets, query="", **more):
+    def send(*offsets, query="existing=replace", **more):
         lines = (
             {"key": "k", "type": "list", "offset": at, "elements": [str(at)]} for at in offsets
         )
@@ -136,7 +136,7 @@ def test_a_bad_line_leaves_its_key_alone(rest):
         ({"type": "list", "elements": ["a"], "ttl_ms": 0}, "ttl_ms"),
         ({"type": "list", "elements": ["a"], "offset": 1}, "WRONGTYPE"),
     ]:
-        problem = rest.ask("POST", "/v1/bulk", {"key": "k", **fields}).json
+        problem = rest.ask("POST", "/v1/bulk?existing=replace", {"key": "k", **fields}).json
         assert problem["status"] == 400 and named in problem["detail"]
     assert rest.get("k").body == b"v"
 

@@ -165,6 +165,8 @@ def walk_limits(contract, node):
             contract.ask_all(rest, body=None, Content_Length=length)
         for path in ("/v1/bulk", "/v1/db/{database}/bulk"):
             contract.ask(rest, "POST", path, body={"key": "k", "value": "v" * 2000})
+            for query in ("existing=replace", None):
+                contract.ask(rest, "POST", path, query=query)
     with Gateway(node, "--connections-max=1") as rest:
         assert until(PATIENCE, lambda: walk_crowded(contract, rest))
 

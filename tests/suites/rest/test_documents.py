@@ -289,7 +289,7 @@ def test_an_export_has_documents_and_names_bloom_filters(rest: Gateway, node: No
     rest.put("ada", "a string")
     counts = rest.ask("POST", "/v1/bulk?existing=keep", export).json
     assert (counts, rest.get("ada").status) == ({"imported": 2, "kept": 1, "left_out": 1}, 200)
-    assert rest.ask("POST", "/v1/bulk", export).json["imported"] == 3
+    assert rest.ask("POST", "/v1/bulk?existing=replace", export).json["imported"] == 3
     for key, value in documents.items():
         assert rest.ask("GET", f"/v1/json/{key}").json == value
         assert node.connect().call("PEXPIRETIME", key) == redis.call("PEXPIRETIME", key)
@@ -298,9 +298,10 @@ def test_an_export_has_documents_and_names_bloom_filters(rest: Gateway, node: No
 def test_a_bad_line_keeps_its_key_and_an_expired_one_deletes_it(rest: Gateway) -> None:
     put(rest, ADA)
     for fields in ('"document":1e999', '"type":"hash","document":1', '"type":"json","value":1'):
-        answer = rest.ask("POST", "/v1/bulk", f'\n{{"key":"k",{fields}}}')
+        answer = rest.ask("POST", "/v1/bulk?existing=replace", f'\n{{"key":"k",{fields}}}')
         assert (answer.status, answer.json["line"], read(rest).json) == (400, 2, ADA)
-    counts = rest.ask("POST", "/v1/bulk", {"key": "k", "document": 1, "expires_at_ms": 1}).json
+    line = {"key": "k", "document": 1, "expires_at_ms": 1}
+    counts = rest.ask("POST", "/v1/bulk?existing=replace", line).json
     assert (counts["expired"], read(rest).status) == (1, 404)
 
 

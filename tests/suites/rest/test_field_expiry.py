@@ -17,7 +17,7 @@ def import_fields(rest, *fields):
         json.dumps({"key": "k", "type": "hash", "offset": offset, "elements": [field]})
         for offset, field in enumerate(fields)
     )
-    return rest.ask("POST", "/v1/bulk", "\n".join(lines))
+    return rest.ask("POST", "/v1/bulk?existing=replace", "\n".join(lines))
 
 
 def test_an_export_and_an_import_keep_the_time_of_each_field(rest, node):

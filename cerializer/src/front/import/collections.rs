@@ -97,7 +97,12 @@ impl Import<'_> {
                 }
                 _ => chunk.has_expired(wall_ms()),
             };
-        let detail = "the elements before this offset are missing: resend the key from offset 0";
+        let detail = if self.keep_existing {
+            "the elements before this offset are not in this request: resend the key from offset \
+             0, or resume with ?existing=replace"
+        } else {
+            "the elements before this offset are missing: resend the key from offset 0"
+        };
         is_contiguous.then_some(()).ok_or_else(|| Problem::bad_request(detail))
     }
 
