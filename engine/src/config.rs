@@ -12,6 +12,7 @@
 mod addresses;
 mod cache;
 mod container;
+mod directory;
 pub mod error;
 pub mod file;
 pub mod flags;
@@ -62,6 +63,8 @@ pub(crate) struct ServeConfig {
     pub(crate) resolved: Config,
     /// The host names that `resolved` has only as IP addresses.
     pub(crate) advertised_hosts: AdvertisedHosts,
+    /// Whether no setting names the directory in `resolved`.
+    pub(crate) has_default_directory: bool,
     /// Set by `piccolo redis-server`.
     pub(crate) redis_files: Option<(RedisFiles, DumpLoader)>,
     /// Also set by `piccolo redis-server`, whose configuration replaces stored users and settings.
@@ -73,6 +76,21 @@ impl ServeConfig {
     /// number of cores that the process may use. Waits up to a minute for host names to resolve,
     /// except with `--print-config`.
     pub(crate) fn load(arguments: ServeArguments, cores: usize) -> Result<Self, ConfigError> {
+        let mut config = Self::merge(arguments, cores)?;
+        config.add_default_directory();
+        config.check_sync_has_wal().map(|()| config)
+    }
+
+    /// As [`Self::load`], but Redis' directives decide whether the node has a directory.
+    pub(crate) fn load_for_redis(
+        arguments: ServeArguments,
+        cores: usize,
+    ) -> Result<Self, ConfigError> {
+        let config = Self::merge(arguments, cores)?;
+        config.check_sync_has_wal().map(|()| config)
+    }
+
+    fn merge(arguments: ServeArguments, cores: usize) -> Result<Self, ConfigError> {
         let ServeArguments { given, config, print_config } = arguments;
         let mut lower = config.as_deref().map(file::read_given).transpose()?.unwrap_or_default();
         // Either way to give the password overrides both in the file.
@@ -85,8 +103,14 @@ impl ServeConfig {
         let attempt = || Config::from_settings(&given, cores);
         let resolved = if print_config { attempt() } else { resolve::retry_transient(attempt) }?;
         let advertised_hosts = AdvertisedHosts::of(&given, &resolved);
-        let config =
-            Self { given, resolved, advertised_hosts, redis_files: None, redis_extras: None };
+        let config = Self {
+            given,
+            resolved,
+            advertised_hosts,
+            has_default_directory: false,
+            redis_files: None,
+            redis_extras: None,
+        };
         config.check_client_listeners()?;
         config.check_sentinel_port().map(|()| config)
     }
@@ -207,9 +231,10 @@ pub struct Config {
     pub clients_max: u32,
     /// What is logged to standard error. Default: info.
     pub log_level: LevelFilter,
-    /// The data directory and its fsync policy. Default none: keys are kept only in memory.
+    /// The data directory and its fsync policy. Default: `piccolo-PORT`, except in a cache.
     pub disk: Option<DiskSettings>,
-    /// The directory in which a node without `disk` keeps its roster. Default none.
+    /// The directory in which a node without `disk` keeps its roster. Default in a cache:
+    /// `piccolo-PORT`.
     pub members_dir: Option<PathBuf>,
 }
 

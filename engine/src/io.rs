@@ -100,7 +100,7 @@ pub(crate) fn run_node_reporting(
     };
     // A second redis-server must report the port at once, and not wait for the first's directory.
     let bound = config.redis_files.is_some().then(|| bind(&config)).transpose()?;
-    let startup = Startup::prepare(&mut config)?;
+    let startup = Startup::prepare(&mut config).map_err(|it| it.with_directory_advice(&config))?;
     if let Some(directory) = startup.directory.as_ref().filter(|_| config.is_standalone()) {
         check_has_no_other_member(directory)?;
     }
@@ -370,9 +370,11 @@ fn startup_message(config: &ServeConfig, directory: Option<&DataDirectory>) -> S
         let admin = config.has_admin_port().then(|| format!(", admin at {admin}"));
         return format!("{start}{}; shards: {shards}", admin.unwrap_or_default());
     }
-    let resumes = directory.is_some_and(|found| found.wal_loader.roster().cluster.is_some());
+    let resumed = directory.filter(|found| found.wal_loader.roster().cluster.is_some());
     let how = match &config.start {
-        _ if resumes => "rejoining the cluster recorded in its directory".to_owned(),
+        _ if let Some(DataDirectory { settings, .. }) = resumed => {
+            format!("rejoining the cluster recorded in its directory {}", settings.path.display())
+        }
         Start::Create => "creating a cluster".to_owned(),
         Start::Join { seeds, expect: None } => format!("joining via {}", seeds.join(", ")),
         Start::Join { seeds, .. } if !config.is_founder => {

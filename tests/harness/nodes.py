@@ -2,6 +2,8 @@
 
 import contextlib
 import http.client
+import os
+import re
 import socket
 import ssl
 import subprocess
@@ -26,6 +28,10 @@ UNPACED = "--move-steps-per-second=0"
 READY_SECONDS_MAX = 180
 # Of each server's log, when something has failed.
 SHOWN_LINES_MAX = 40
+# The flags and variables that decide which directory a node has.
+DIRECTORY_SETTING = re.compile(
+    r"(--|PICCOLO_)(data.dir|members.dir|config|compatible.with)(=|$)", re.IGNORECASE
+)
 
 
 class Server:
@@ -87,7 +93,11 @@ class Redis(Server):
 
 
 class Node(Server):
-    """One `piccolo serve`. `program` is its command without name and addresses."""
+    """One `piccolo serve`. `program` is its command without name and addresses.
+
+    Unless the command decides otherwise, each start gets a new `--members-dir`: the node keeps no
+    keys on disk, and remembers nothing. The released program then has no directory at all.
+    """
 
     def __init__(
         self,
@@ -109,6 +119,13 @@ class Node(Server):
         """Joins the cluster of `seed`, or creates one."""
         entry = f"--join={seed.ip}:{seed.ports['peer']}" if seed else "--create"
         self._spawn([*self.command, entry])
+
+    def _spawn(self, command: Sequence[Word]) -> None:
+        words = [str(word) for word in command]
+        is_released = os.environ.get("PICCOLO_RELEASED") in words
+        if not (is_released or any(map(DIRECTORY_SETTING.match, words))):
+            words.append(f"--members-dir={tempfile.mkdtemp(prefix='members-', dir=self.folder)}")
+        super()._spawn(words)
 
     def connect(self) -> Client:
         return Client(self.port, self.ip)

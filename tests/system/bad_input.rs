@@ -224,7 +224,7 @@ fn wrong_command_lines_say_what_to_do_in_one_line() {
     no_verb.arg("no-such-command");
     assert_refused(no_verb, "no-such-command");
     let mut no_core = Command::new(piccolo());
-    no_core.args(["serve", "--create", "--pin", "100000"]);
+    no_core.args(["serve", "--create", "--pin", "100000"]).current_dir(&folder);
     assert_refused(no_core, "core 100000");
 }
 

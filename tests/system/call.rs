@@ -21,7 +21,7 @@ impl Server {
         let port = ports::free().to_string();
         let line = format!(
             "exec piccolo serve --standalone --shards=1 --pin=off --client=127.0.0.1:PORT \
-             --unixsocket=s {flags}"
+             --members-dir=members-PORT --unixsocket=s {flags}"
         );
         let mut process =
             Process::start("node", shell(&line.replace("PORT", &port), folder), folder);

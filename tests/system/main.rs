@@ -20,6 +20,7 @@ mod clients_under_change;
 mod cluster_conflicts;
 mod collections;
 mod crash;
+mod default_directory;
 mod dev;
 mod disk;
 mod evict;

@@ -19,7 +19,8 @@ fn command(flags: &[&str]) -> (Command, SocketAddr) {
 
 /// Connects as soon as the port is open.
 fn start(case: &Path, flags: &[&str]) -> (Process, Client) {
-    let (command, address) = command(flags);
+    let (mut command, address) = command(flags);
+    command.current_dir(case);
     let node = Process::start("standalone", command, case);
     let connect = || Client::try_connect(address).map_err(|_| node.printed());
     let client = until(HANG_TIMEOUT, "the port is open", connect);
@@ -46,7 +47,7 @@ fn internet_socket_count(pid: u32) -> usize {
 
 #[test]
 fn it_serves_its_first_command_on_one_socket_and_logs_no_warning() {
-    let (node, mut client) = start(&folder("standalone-socket"), &[]);
+    let (node, mut client) = start(&folder("standalone-socket"), &["--members-dir=members"]);
     assert_eq!(client.call(&["MSET", "a", "1", "b", "2", "c", "3"]), Reply::ok());
     // The kernel's table can skip an entry while other sockets close.
     #[cfg(target_os = "linux")]

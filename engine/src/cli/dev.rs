@@ -16,6 +16,7 @@ mod ports;
 mod probe;
 mod process;
 mod proxy;
+mod scratch;
 mod startup;
 mod stopwatch;
 mod supervisor;
@@ -129,7 +130,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// If signal handlers cannot be installed, or this program's file cannot be found.
+    /// If signal handlers cannot be installed, this program's file cannot be found, or the
+    /// temporary directory cannot be written.
     pub fn of(flags: DevFlags) -> Result<Self, CliError> {
         let (planner, events) = (CommandLineBuilder::new(flags)?, Events::new()?);
         Ok(Self {
@@ -147,12 +149,12 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As [`Cluster::of`], or the temporary directory cannot be written.
+    /// As [`Cluster::of`].
     pub fn with_tls(flags: DevFlags) -> Result<Self, CliError> {
         let mut cluster = Self::of(flags)?;
         let what = "write a certificate to the temporary directory (TMPDIR)";
-        cluster.planner.transport =
-            Transport::tls().map_err(|error| CliError::System { what, error })?;
+        cluster.planner.transport = Transport::tls(&cluster.planner.scratch.path)
+            .map_err(|error| CliError::System { what, error })?;
         Ok(cluster)
     }
 
@@ -185,6 +187,10 @@ impl Cluster {
     /// another signal. Nodes that were started outside `dev` keep running.
     pub fn stop(mut self, out: &mut dyn Write) {
         let external = self.node_names_where(|node| matches!(node.state, State::External));
+        let runs_on = |node: &Node| {
+            matches!(node.state, State::External) && !self.probe().has_exited(node.ports.admin())
+        };
+        self.planner.scratch.is_kept = self.nodes.iter().any(runs_on);
         let nodes = self.nodes.iter_mut().filter_map(Node::child_mut);
         let mut children: Vec<&mut Child> = nodes.chain(&mut self.rest_gateway).collect();
         // Each node would warn that the others stop, and that the keys are lost.

@@ -80,7 +80,7 @@ fn configure_and_run(words: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
         translate(&directives, &dir, cores)?;
     settings.rewriter = path.map(|path| Rewriter::new(path, dir.clone(), directives));
     let mut config =
-        ServeConfig::load(ServeArguments { given, config: None, print_config }, cores)?;
+        ServeConfig::load_for_redis(ServeArguments { given, config: None, print_config }, cores)?;
     config.redis_files = Some((files, dump::load));
     config.redis_extras = Some(settings);
     if print_config {
@@ -182,6 +182,10 @@ fn equivalent_file(
 ) -> String {
     let mut settings = config.effective_settings();
     settings.unix_socket = settings.unix_socket.map(|path| dir.join(path));
+    // Without either key, `serve` would write the keys to its default directory.
+    if settings.data_dir.is_none() && !settings.is_cache() {
+        settings.members_dir.get_or_insert_with(|| dir.join(config.default_directory_name()));
+    }
     let mut comments = notes.warnings.clone();
     // With these keys, a node cannot start without its password and its users.
     if settings.requirepass.is_some() && settings.password_file.is_none() {

@@ -251,8 +251,8 @@ pub enum ConfigError {
     /// `--data-dir` with `--members-dir`.
     #[error("--members-dir: --data-dir already stores the membership: remove one of them")]
     TwoDirectories,
-    /// `--sync` without `--data-dir`.
-    #[error("--sync: nothing is kept on disk without --data-dir: add --data-dir, or remove --sync")]
+    /// `--sync` for a node without a data directory.
+    #[error("--sync: this node keeps no keys on disk: give it a --data-dir, or remove --sync")]
     SyncWithoutDataDir,
     /// A path that starts with `~`, which only a shell expands.
     #[error("--{0}: only a shell expands ~: write the full path")]

@@ -257,7 +257,11 @@ fn replicas_are_limited_to_the_maximum_of_voters() {
 #[test]
 fn invalid_directory_settings_are_refused_with_the_reason() {
     assert!(refusal("--create --data-dir a --members-dir b").starts_with("--members-dir: "));
-    assert!(refusal("--create --sync always").starts_with("--sync: nothing is kept"));
+    let release = piccolo_schema::release::Release::ALL.last().unwrap();
+    for flag in ["--members-dir m".to_owned(), format!("--compatible-with {release}")] {
+        let error = refusal(&format!("--create --sync always {flag}"));
+        assert!(error.starts_with("--sync: this node keeps no keys"), "{error}");
+    }
     let file = TempFile::with_text("data-dir", "join = 'a:1'\ndata-dir = '~/d'\n");
     assert!(refusal(&format!("--config {}", file.0.display())).starts_with("--data-dir: "));
 }

@@ -125,8 +125,8 @@ fn check_required(settings: &GivenSettings) -> Result<(Start, Option<DiskSetting
     }
 }
 
-/// `None` without `--data-dir`. Refuses a path that starts with `~`, `--sync` without `--data-dir`,
-/// and `--data-dir` together with `--members-dir`.
+/// `None` without `--data-dir`. Refuses a path that starts with `~`, and `--data-dir` together
+/// with `--members-dir`.
 fn validate_disk_settings(settings: &GivenSettings) -> Result<Option<DiskSettings>, ConfigError> {
     for (flag, path) in [("data-dir", &settings.data_dir), ("members-dir", &settings.members_dir)] {
         if path.as_ref().is_some_and(|path| path.starts_with("~")) {
@@ -134,7 +134,6 @@ fn validate_disk_settings(settings: &GivenSettings) -> Result<Option<DiskSetting
         }
     }
     match (&settings.data_dir, settings.sync) {
-        (None, Some(_)) if !settings.is_cache() => Err(ConfigError::SyncWithoutDataDir),
         (None, _) => Ok(None),
         (Some(_), _) if settings.members_dir.is_some() => Err(ConfigError::TwoDirectories),
         (Some(path), sync) => {

@@ -214,6 +214,7 @@ impl Config {
             given,
             resolved: self.clone(),
             advertised_hosts,
+            has_default_directory: false,
             redis_files: None,
             redis_extras: None,
         }

@@ -28,7 +28,7 @@ pub(super) struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Locks the directory of `--data-dir` or `--members-dir`, if either is configured.
+    /// Locks the node's directory, if it has one.
     pub(super) fn open(config: &Config) -> Result<Option<Self>, ServeError> {
         let (path, persistence) = match (&config.disk, &config.members_dir) {
             (Some(disk), _) => (&disk.path, Persistence::Keys),
@@ -67,8 +67,11 @@ impl DataDirectory {
     ) -> Result<Self, DiskError> {
         let path = std::path::absolute(path)?;
         let mut folder = FsDirectory::lock(&path)?;
-        if let Some(caveat) = folder.file_system_warning() {
-            tracing::warn!("{} {caveat}", path.display());
+        match (folder.file_system_warning(), persistence) {
+            (Some(caveat), Persistence::Keys) => tracing::warn!("{} {caveat}", path.display()),
+            // `piccolo dev` and pods without volumes keep their members in temporary directories.
+            (Some(caveat), _) => tracing::info!("{} {caveat}", path.display()),
+            (None, _) => {}
         }
         finish_erasure(&mut folder)?;
         let (names, skips_wal_fsyncs) = (folder.names()?, folder.skips_wal_fsyncs.clone());

@@ -28,6 +28,12 @@ pub(crate) enum NodeError {
     Refused(#[from] piccolo_gossip::Refused),
     #[error(transparent)]
     RedisDirectory(#[from] RedisDirectoryError),
+    #[error(
+        "the default directory {path}: {1} (name another one with --data-dir, or with \
+         --members-dir to keep no keys on disk)",
+        path = .0.display()
+    )]
+    DefaultDirectory(PathBuf, DiskError),
     #[error("--aclfile {path}: {1}", path = .0.display())]
     AclFile(PathBuf, io::Error),
     #[error("the `user` directives: {0}")]
@@ -83,10 +89,21 @@ impl NodeError {
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Serve(error) => error.exit_code(),
+            Self::DefaultDirectory(_, error) if error.is_transient() && !is_bad_path(error) => 1,
             Self::StandaloneAddressInUse(_)
             | Self::NoClientAddress(_)
             | Self::UnixSocket(_, UnixSocketError::InUse) => 1,
             _ => piccolo_program::exit::USAGE,
+        }
+    }
+
+    /// Does not blame a flag for a directory that no flag names.
+    pub(super) fn with_directory_advice(self, config: &ServeConfig) -> Self {
+        match self {
+            Self::Serve(ServeError::Disk { path, error, .. }) if config.has_default_directory => {
+                Self::DefaultDirectory(std::path::absolute(&path).unwrap_or(path), error)
+            }
+            other => other,
         }
     }
 
@@ -99,6 +116,12 @@ impl NodeError {
             other => other,
         }
     }
+}
+
+/// Whether the working directory is deleted or takes no entries, or a file has the name.
+fn is_bad_path(error: &DiskError) -> bool {
+    use io::ErrorKind::{AlreadyExists, NotFound};
+    matches!(error, DiskError::Io(error) if matches!(error.kind(), AlreadyExists | NotFound))
 }
 
 /// The errors of a node that callers of the library can tell apart.

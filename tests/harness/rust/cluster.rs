@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use super::network::Network;
@@ -28,6 +29,9 @@ const DEFAULT_FLAGS: [[&str; 2]; 2] = [["--shards", "2"], ["--pin", "off"]];
 /// Rebalancing at full speed, as in `piccolo dev`.
 const UNPACED_FLAGS: [[&str; 2]; 2] =
     [["--move-steps-per-second", "0"], ["--move-slots-max", "1024"]];
+
+/// The flags that decide which directory a node has.
+const DIRECTORY_FLAGS: [&str; 4] = ["--data-dir", "--members-dir", "--config", "--compatible-with"];
 
 /// One node: its command line, and its process while it runs.
 #[derive(Debug)]
@@ -88,7 +92,7 @@ impl Node {
     /// Runs this build of `piccolo` from its next start on, at the default pace: release 0.1.0 has
     /// no flag to change the pace.
     pub(crate) fn set_program(&mut self, program: &Path) {
-        (self.program, self.is_paced) = (Some(program.to_path_buf()), true);
+        (self.program, self.is_paced) = (std::path::absolute(program).ok(), true);
     }
 
     /// Migrates slots at the default pace, as do the nodes that join it.
@@ -122,7 +126,8 @@ impl Node {
         self
     }
 
-    /// The whole command line of this node.
+    /// The whole command line of this node. Unless a flag decides otherwise, the program under test
+    /// keeps no keys on disk, and remembers nothing of an earlier start.
     pub(crate) fn command(&self) -> Command {
         let mut words = self.command_prefix.clone();
         words.push(self.program.clone().unwrap_or_else(piccolo).display().to_string());
@@ -135,8 +140,13 @@ impl Node {
         let defaults = [["--name", &self.name]].into_iter().chain(DEFAULT_FLAGS).chain(pace);
         // The node rejects a repeated flag, whatever its value.
         let is_given = |flag| self.flags.iter().any(|given| given.split('=').next() == Some(flag));
-        command.args(defaults.filter(|[flag, _]| !is_given(*flag)).flatten()).args(&self.flags);
-        command.env(MARKER_VARIABLE, &self.folder);
+        command.args(defaults.filter(|[flag, _]| !is_given(*flag)).flatten());
+        if self.program.is_none() && !DIRECTORY_FLAGS.into_iter().any(is_given) {
+            static NEXT: AtomicU32 = AtomicU32::new(0);
+            let name = format!("members-{}", NEXT.fetch_add(1, Ordering::Relaxed));
+            command.arg("--members-dir").arg(self.folder.join(name));
+        }
+        command.args(&self.flags).current_dir(&self.folder).env(MARKER_VARIABLE, &self.folder);
         command
     }
 

@@ -44,7 +44,8 @@ pub(crate) fn rust_clients() -> PathBuf {
 fn path_from_env(variable: &str) -> Option<PathBuf> {
     let path = PathBuf::from(env::var_os(variable)?);
     assert!(path.is_file(), "{variable} names {}, which is not a file", path.display());
-    Some(path)
+    // Nodes run in their test's folder.
+    std::path::absolute(path).ok()
 }
 
 /// `cargo test --test system` does not build the programs of other packages, so they may be stale.

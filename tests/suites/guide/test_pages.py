@@ -188,9 +188,9 @@ def test_keys_come_from_redis_in_each_way(reader):
     (block,) = examples("operations/migration.md#importing")
     reader.starts("redis-server", ready="redis-cli SET k v")
     reader.types("redis-cli SAVE; gzip --keep dump.rdb")
-    for line in block.splitlines():
+    for number, line in enumerate(block.splitlines()):
         password = "--requirepass PASSWORD" if "PASSWORD" in line else ""
-        node = reader.starts(f"piccolo serve --create {password}")
+        node = reader.starts(f"piccolo serve --create --data-dir {number} {password}")
         reader.types(line)
         assert reader.types("redis-cli -p 7379 -a PASSWORD GET k") == "v"
         node.terminate()

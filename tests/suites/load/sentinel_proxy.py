@@ -95,6 +95,7 @@ def start_servers(stack: contextlib.ExitStack, piccolo: Word, port: int) -> list
     for machine in machines:
         flags = ["--shards=2", "--pin=off", f"--host={machine.host}", f"--requirepass={PASSWORD}"]
         flags.append("--create" if machine is machines[0] else f"--join={HOSTS[0]}:7380")
+        flags.append(f"--members-dir={folder / machine.host}")
         if port != CLIENT_PORT:
             flags.append(f"--sentinel-port={port}")
         node = Server(machine.host, [*machine.inside, piccolo, "serve", *flags], port, folder)

@@ -98,6 +98,7 @@ def test_a_node_without_the_flag_is_refused_with_or_without_its_directory(nodes:
     command = [str(word) for word in victim.command if word != "--cache"]
     command.append(f"--join={others[0].ip}:{others[0].ports['peer']}")
     new = [word for word in command if not word.startswith("--members-dir")]
+    new.append(f"--members-dir={victim.folder / 'empty'}")
     with kill(victim, others), victim.host.entered():
         for words, text in [(command, "belongs to a cluster that"), (new, "without --cache")]:
             done = subprocess.run(words, capture_output=True, text=True, timeout=PATIENCE)

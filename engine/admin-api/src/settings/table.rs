@@ -182,14 +182,15 @@ macro_rules! settings_table {
     /// File with the token that the admin port requires; allows a non-loopback --admin; reloaded on
     /// SIGHUP
     "admin-token": flag(ACCESS, "FILE").omitted_if_unset(), given admin_token: PathBuf;
-    /// Persist the keys and the membership in this directory
+    /// Persist the keys and the membership in this directory [default: piccolo-PORT, with the port
+    /// of --peer]
     "data-dir": flag(DATA, "DIR").omitted_if_unset().in_config(&["dir"])
-        .common("Persist the keys in this directory"), given data_dir: PathBuf;
+        .common("Directory for the keys [default: piccolo-PORT]"), given data_dir: PathBuf;
     /// When to fsync the WAL in --data-dir
     "sync": flag(DATA, "always|everysec|never").by_default("everysec").omitted_if_unset()
         .in_config(&["appendfsync"]).compared(1, &["always", "everysec", "never"]),
         given sync: SyncPolicy;
-    /// For caches: persist only the membership in this directory, and no keys
+    /// Keep the keys off the disk: persist only members, users and settings in this directory
     "members-dir": flag(DATA, "DIR").omitted_if_unset(), given members_dir: PathBuf;
     /// File with the shared key that authenticates nodes to each other; reloaded on SIGHUP
     "cluster-key": flag(ACCESS, "FILE").omitted_if_unset()

@@ -8,6 +8,7 @@ use piccolo_cli::CliError;
 use piccolo_text::shell::quoted;
 
 use super::ports::{Ports, loopback_address};
+use super::scratch::Scratch;
 use super::transport::Transport;
 use super::{DevFlags, ModeFlags, node};
 
@@ -32,6 +33,8 @@ pub(super) struct CommandLineBuilder {
     pub(super) flags: DevFlags,
     pub(super) transport: Transport,
     pub(super) mode: ModeFlags,
+    /// Has the certificate, and without `--data-dir` the directories of the nodes.
+    pub(super) scratch: Scratch,
     /// The path of the running `piccolo` executable. Looked up once: the kernel no longer names a
     /// file that a build has replaced.
     pub(super) program: PathBuf,
@@ -44,8 +47,11 @@ impl CommandLineBuilder {
         let program = std::env::current_exe()
             .map_err(|error| CliError::System { what: "find this program", error })?;
         let program_as_typed_in_shell = program_name_for_shell(&program);
+        let what = "write to the temporary directory (TMPDIR)";
+        let scratch = Scratch::create().map_err(|error| CliError::System { what, error })?;
         Ok(Self {
             flags,
+            scratch,
             transport: Transport::default(),
             mode: ModeFlags::default(),
             program,
@@ -136,6 +142,9 @@ impl CommandLineBuilder {
         if let Some(path) = self.node_data_directory(index) {
             let path = std::path::absolute(&path).unwrap_or(path);
             arguments.extend(["--data-dir".into(), path.into()]);
+        } else {
+            let path = self.scratch.path.join(node::name(index));
+            arguments.extend(["--members-dir".into(), path.into()]);
         }
         arguments.extend(self.transport.server_arguments());
         arguments

@@ -1,12 +1,9 @@
 //! Clear text or TLS for `piccolo dev`: the throwaway certificate, and the flags that use it.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder};
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use piccolo_cli::nodes::Nodes;
@@ -17,22 +14,18 @@ use piccolo_tls::{Credentials, Files};
 
 const CA_FILE: &str = "ca.crt";
 
-/// Clear text by default. Dropping it removes the certificate.
+/// Clear text by default.
 #[derive(Debug, Default)]
 pub(super) struct Transport {
     tls_directory: Option<PathBuf>,
 }
 
 impl Transport {
-    /// Issues one certificate for all processes, into a new private directory.
-    pub(super) fn tls() -> io::Result<Self> {
-        let name = format!("piccolo-dev-{:08x}", RandomState::new().hash_one(0) as u32);
-        let directory = std::path::absolute(std::env::temp_dir().join(name))?;
-        DirBuilder::new().mode(0o700).create(&directory)?;
-        let transport = Self { tls_directory: Some(directory.clone()) };
+    /// Issues one certificate for all processes, into a private directory.
+    pub(super) fn tls(directory: &Path) -> io::Result<Self> {
         let issued = Authority::new("piccolo dev")?.issue("localhost", LOOPBACK_NAMES)?;
-        issued.write(&directory, "node")?;
-        Ok(transport)
+        issued.write(directory, "node")?;
+        Ok(Self { tls_directory: Some(directory.to_owned()) })
     }
 
     /// The flags of a node or of cerializer.
@@ -76,13 +69,5 @@ impl Transport {
 
     fn ca(&self) -> Option<PathBuf> {
         Some(self.tls_directory.as_ref()?.join(CA_FILE))
-    }
-}
-
-impl Drop for Transport {
-    fn drop(&mut self) {
-        if let Some(directory) = &self.tls_directory {
-            fs::remove_dir_all(directory).unwrap_or_default();
-        }
     }
 }
