@@ -28,7 +28,8 @@ resources:
   requests: {cpu: 250m}
   limits: {memory: 2Gi}
 
-# Fixed at installation. Without persistence, the keys are lost when all pods stop.
+# Fixed at installation. Without persistence, the keys are lost when all pods stop, and a pod keeps
+# its members, users and settings in an emptyDir.
 persistence:
   enabled: true
   size: 10Gi

@@ -175,7 +175,8 @@ def test_local_reads_are_refused_where_services_cannot_prefer_a_zone() -> None:
     [
         ("", ["--data-dir"]),
         ("cache=true", ["--cache", "--members-dir"]),
-        ("cache=true,persistence.enabled=false", ["--cache"]),
+        ("cache=true,persistence.enabled=false", ["--cache", "--members-dir"]),
+        ("persistence.enabled=false", ["--members-dir"]),
     ],
 )
 def test_a_cache_keeps_no_keys_on_its_volumes(values: str, flags: list[str]) -> None:
@@ -188,10 +189,12 @@ def test_scaling_restarts_no_pod() -> None:
     assert one["spec"] | {"replicas": 9} == nine["spec"]
 
 
-def test_a_cache_has_no_directory() -> None:
+def test_a_pod_without_persistence_has_a_writable_directory_but_no_claim() -> None:
     nodes = render("persistence.enabled=false")["StatefulSet/db"]
     assert "volumeClaimTemplates" not in nodes["spec"]
-    assert "/var/lib/piccolo" not in str(pod(nodes))
+    [container] = pod(nodes)["containers"]
+    assert {"name": "data", "mountPath": "/var/lib/piccolo"} in container["volumeMounts"]
+    assert {"name": "data", "emptyDir": {"medium": "Memory"}} in pod(nodes)["volumes"]
 
 
 def test_the_recorder_replaces_the_cronjob() -> None:

@@ -84,9 +84,8 @@ spec:
             {{- if .Values.cache }}
             - --cache
             {{- end }}
-            {{- if .Values.persistence.enabled }}
-            - --{{ if .Values.cache }}members{{ else }}data{{ end }}-dir=/var/lib/piccolo/data
-            {{- end }}
+            {{- $keepsKeys := and .Values.persistence.enabled (not .Values.cache) }}
+            - --{{ if $keepsKeys }}data{{ else }}members{{ end }}-dir=/var/lib/piccolo/data
             {{- if include "piccolo.hasZones" . }}
             - --zone-label={{ .Values.zones.label }}
             {{- end }}
@@ -150,12 +149,14 @@ spec:
             terminationGracePeriodSeconds: 45
           volumeMounts:
             - {name: secrets, mountPath: /etc/piccolo}
-            {{- if .Values.persistence.enabled }}
             - {name: data, mountPath: /var/lib/piccolo}
-            {{- end }}
       volumes:
         - {{ include "piccolo.secretsVolume"
             (list . "cluster.key" "admin.token" "users.acl" "tls.crt" "tls.key" "ca.crt") }}
+        {{- if not .Values.persistence.enabled }}
+        {{- /* In memory, because a volume on the machine's disk stops the cluster autoscaler. */}}
+        - {name: data, emptyDir: {medium: Memory}}
+        {{- end }}
   {{- if .Values.persistence.enabled }}
   volumeClaimTemplates:
     - apiVersion: v1
