@@ -1,7 +1,7 @@
-"""The cost of the WAL, compared with a node without a data directory and redis-server with AOF.
+"""The cost of the WAL, compared with a node with --members-dir and redis-server with AOF.
 
 cost    CPU of all threads per SET with everysec, for a million 100-byte values. WAL rewrites
-        happen as usual and are included. `piccolo serve` is compared with a node without a disk.
+        happen as usual and are included. `piccolo serve` is compared with --members-dir.
         `piccolo redis-server --appendonly yes` is compared with redis-server, since both write
         before they reply.
 images  The same at pipeline 16 in short rounds, split into rounds during and outside a WAL

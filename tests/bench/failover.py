@@ -1,6 +1,7 @@
 """Time from `kill -9` of the leader of a busy database of 1 GB to the next acknowledged write.
 
-Three nodes without disks. The killed node is restarted, and has its replicas before the next kill.
+Three nodes with --members-dir. The killed node is restarted on an empty directory, and has its
+replicas before the next kill.
 
   python3 -m tests.bench.failover [--kills 20] [--keys 1000000]
 """

@@ -26,14 +26,15 @@ Examples (each server on one line)
   python3 -m tests.bench.peers --rounds 3 --secs 8 --workloads get/1,set/1,get/16,set/16
     --server 'redis@7001=redis-server --port {port} --bind 127.0.0.1 --save "" --dir {dir}'
     --server 'piccolo@7002=/path/to/piccolo serve --create --shards 1 --client 127.0.0.1:{port}
-              --peer 127.0.0.1:7102 --admin 127.0.0.1:7202'
+              --peer 127.0.0.1:7102 --admin 127.0.0.1:7202 --members-dir {dir}/members'
   python3 -m tests.bench.peers --tool memtier --workloads mix90/1
     --server 'mc:memcached@7003=memcached -u root -l 127.0.0.1 -p {port} -U 0 -m 4096 -t 2'
   python3 -m tests.bench.peers --mem 5000000 --server ...          # RSS per key only
-Piccolo with all its defaults beside redis-server, on the cores that both share with the client:
+Piccolo with its defaults, but like this redis-server without keys on disk, on the cores that both
+share with the client:
   python3 -m tests.bench.peers --workloads get/1,set/1,get/16,get/64
     --server 'redis@7001=redis-server --port {port} --bind 127.0.0.1 --save "" --dir {dir}'
-    --server 'piccolo@7379=/path/to/piccolo serve --create'
+    --server 'piccolo@7379=/path/to/piccolo serve --create --members-dir {dir}/members'
 """
 
 import argparse
