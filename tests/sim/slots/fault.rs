@@ -27,6 +27,8 @@ pub enum Fault {
     PowerCut,
     /// All machines lose their power, and are started again.
     Outage,
+    /// All processes are killed at once, and are started again. Their machines keep running.
+    KillAll,
     /// Like `Outage`, but one machine stays away or has lost its disk.
     Loss,
     /// All nodes are stopped gracefully, and are started again.

@@ -274,6 +274,7 @@ impl Simulation {
         *self.outcome.faults.entry(fault).or_default() += 1;
         match fault {
             Fault::Crash => self.crash(victim, others),
+            Fault::KillAll => self.kill_all(victim),
             Fault::Restart => self.restart(victim, others),
             Fault::RestartAndCut => self.restart_and_cut(victim, &others),
             Fault::Join => {
@@ -303,6 +304,9 @@ impl Simulation {
     }
 
     fn pick_fault(&mut self, may_join: bool) -> Fault {
+        if self.world.hosts[0].drive.is_some() && self.world.time.chance(0.15) {
+            return Fault::KillAll;
+        }
         if self.replicas == 3 && self.world.time.chance(0.15) {
             return Fault::RestartAndCut;
         }

@@ -1,6 +1,6 @@
 //! Faults for clusters with disks: power cuts, lost, stalled and full disks. With `always`, a power
 //! cut at any moment must lose no acknowledged write. With `everysec`, it may lose the last two
-//! seconds.
+//! seconds. Killed processes must lose nothing under any policy, since the page cache survives.
 
 use piccolo_core::node::Persistence;
 use piccolo_wal::SyncPolicy;
@@ -27,6 +27,27 @@ impl Simulation {
             Fault::Leave => self.leave(victim, others),
             _ => self.stall_or_fill_disk(fault, victim),
         }
+        self.is_under_replicated = true;
+    }
+
+    /// Kills all processes amid the writes, possibly while disks stall.
+    pub(super) fn kill_all(&mut self, victim: usize) {
+        let hosts = self.world.running();
+        self.world.clients.iter_mut().for_each(|client| client.is_read_only = false);
+        self.run(20, 100);
+        if self.world.time.chance(0.5) {
+            let until = self.world.time.now + SECOND;
+            for host in &hosts {
+                if *host == victim || self.world.time.chance(0.5) {
+                    self.world.drive(*host).stalled_until = until;
+                }
+            }
+            self.run(0, 300);
+        }
+        for host in &hosts {
+            self.world.kill(*host);
+        }
+        self.start_again(&hosts);
         self.is_under_replicated = true;
     }
 
