@@ -32,7 +32,6 @@ pub mod sleep_flag;
 mod thread_waker;
 pub(crate) mod user_files;
 mod wal_fsync;
-mod wal_queue;
 mod wal_thread;
 mod worker;
 

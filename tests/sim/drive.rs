@@ -53,6 +53,8 @@ pub struct Drive {
     pub work_micros: RangeInclusive<u64>,
     /// How fast the disk writes; 0 for no limit.
     pub bytes_per_second: u64,
+    /// How likely a turn ends before its WAL write does, although the disk is not stalled.
+    pub slow_write_probability: f64,
     /// What each fsync takes in addition to the usual time.
     fsync_time: Duration,
     is_failing: bool,
@@ -164,7 +166,7 @@ impl Instance {
         });
     }
 
-    /// Passes a shard's due blocks, or `all` its blocks, to the WAL writer. Returns whether there
+    /// Passes a shard's sealed blocks, or `all` its blocks, to the WAL writer. Returns whether there
     /// were any.
     fn submit_blocks(&mut self, shard: usize, all: bool) -> bool {
         let Some(wal) = &mut self.wal else { return false };
@@ -213,6 +215,7 @@ impl World {
             segment_bytes: None,
             work_micros: WORK_MICROS,
             bytes_per_second: 0,
+            slow_write_probability: 0.0,
             fsync_time: Duration::ZERO,
             is_failing: false,
             user_files: UserFiles::default(),
@@ -239,11 +242,60 @@ impl World {
         self.drive(host).disk.cut_power();
     }
 
-    /// Passes a shard's WAL blocks to the writer after its turn.
-    pub(crate) fn feed_wal(&mut self, host: usize, shard: usize) {
-        if self.instance(host).submit_blocks(shard, false) {
+    /// Writes the blocks of a shard's turn, unless the disk is slow, and finishes the turn.
+    pub(crate) fn write_wal(&mut self, host: usize, shard: usize) {
+        // The blocks of borrowed siblings come first.
+        let instance = self.instance(host);
+        let order = (0..instance.shards.len()).filter(|it| *it != shard).chain([shard]);
+        let has_blocks = order.fold(false, |any, it| instance.submit_blocks(it, false) | any);
+        let awaited = instance.shards[shard].shard.awaited_block_seq();
+        if has_blocks {
             self.trace.record(|| Traced::WalBlock { host });
-            self.wake_wal(host);
+            if awaited.is_none() || !self.append_blocks(host) {
+                self.wake_wal(host);
+            }
+        }
+        let instance = self.instance(host);
+        let written = instance.shared[shard].wal.written_block_seq.get();
+        instance.shards[shard].shard.finish_turn(written);
+    }
+
+    /// Does the write of a shard's thread. Returns false if the WAL thread has to wake up.
+    fn append_blocks(&mut self, host: usize) -> bool {
+        let (now, probability) = (self.time.now, self.drive(host).slow_write_probability);
+        if now < self.drive(host).stalled_until
+            || probability > 0.0 && self.time.chance(probability)
+        {
+            return false;
+        }
+        let instance = self.instance(host);
+        let clock = instance.clock(now);
+        let Some(wal) = instance.wal.as_mut().filter(|wal| wal.blocked.is_none()) else {
+            return false;
+        };
+        let needs_work = wal.writer.append(clock.moment);
+        let deadline = wal.writer.deadline();
+        let due = instance.world_time(deadline).max(now);
+        instance.wal.iter_mut().for_each(|wal| wal.at = wal.at.min(due));
+        self.publish_written_blocks(host);
+        !needs_work
+    }
+
+    /// Also wakes the shards that have gone on without their blocks.
+    fn publish_written_blocks(&mut self, host: usize) {
+        let instance = self.instance(host);
+        let Some(wal) = &instance.wal else { return };
+        let mut woken = Vec::new();
+        for (shard, &written) in wal.writer.written_block_seqs().iter().enumerate() {
+            let gauge = &instance.shared[shard].wal.written_block_seq;
+            if gauge.get() < written && instance.shards[shard].shard.awaited_block_seq().is_some() {
+                woken.push(shard);
+            }
+            gauge.set(written);
+        }
+        let id = instance.id;
+        for shard in woken {
+            self.schedule_turn(id, shard);
         }
     }
 
@@ -322,5 +374,6 @@ impl World {
             }
         }
         self.instance(host).wal = Some(wal);
+        self.publish_written_blocks(host);
     }
 }

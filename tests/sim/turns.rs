@@ -113,10 +113,10 @@ impl World {
         let (shard_thread, after) = others.split_first_mut().expect("a shard that there is");
         shard_thread.shard.set_now(clock);
         shard_thread.shard.turn_with_siblings(&mut SiblingThreads { are_asleep, before, after });
+        self.write_wal(host, shard);
         for to in 0..count {
             self.send_batch(id, shard, to);
         }
-        self.feed_wal(host, shard);
         self.take_shard_actions(id, shard);
         self.flush(id, shard);
         let pause = self.time.random_micros(10..=10 + TURN_MICROS_MAX);

@@ -88,7 +88,7 @@ use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 use piccolo_store::records::NotARecord;
-use piccolo_wal::message::{Block, DiskFault, DiskStatus, ReplayBatch};
+use piccolo_wal::message::{Block, DiskStatus, ReplayBatch};
 use piccolo_wal::replay::Replay;
 use piccolo_wal::wal_buffer::WalBuffer;
 use piccolo_wal::{DiskSettings, StoredVotes};
@@ -574,8 +574,7 @@ impl Shard {
     }
 
     /// Returns the next WAL block to write. `all` is for shutdown: it first finishes the
-    /// checkpoints of received snapshots and seals the buffer, so that a block not yet due is
-    /// returned too.
+    /// checkpoints of received snapshots and seals the buffer.
     #[inline]
     pub fn take_block(&mut self, all: bool) -> Option<Block> {
         if all {
@@ -584,45 +583,10 @@ impl Shard {
         self.slots.feed.disk.as_mut()?.wal.take_block()
     }
 
-    /// With `appendonly yes`: the block that the kernel must have before this turn's output and
-    /// its messages to siblings are sent.
-    #[doc(hidden)]
+    /// After a turn: the block that the caller should write before [`Self::finish_turn`], if any.
     #[inline]
-    pub fn take_awaited_block_seq(&mut self) -> Option<u64> {
-        self.slots.feed.disk.as_mut()?.wal.take_awaited_block_seq()
-    }
-
-    /// Refuses writes, because that block could not be written. Each shard of the node must then
-    /// [close its waiting clients](Self::close_clients_awaiting_replies).
-    #[doc(hidden)]
-    pub fn on_write_through_failed(&mut self, fault: DiskFault) {
-        if let Some(disk) = &mut self.slots.feed.disk {
-            disk.wal.on_write_through_failed(fault);
-        }
-    }
-
-    /// Whether a disk fault makes the shard refuse all writes, including deletions.
-    #[doc(hidden)]
-    pub fn has_failed_disk(&self) -> bool {
-        let fault = self.slots.feed.disk.as_ref().and_then(|disk| disk.wal.fault());
-        fault.is_some_and(|it| it != DiskFault::Full)
-    }
-
-    /// Closes every client whose next replies may acknowledge a change that is not in the WAL.
-    #[doc(hidden)]
-    #[cold]
-    pub fn close_clients_awaiting_replies(&mut self) {
-        let waiting = self.clients.connections.iter().filter(|it| it.awaits_replies());
-        let clients: Vec<_> = waiting.map(|it| it.id).collect();
-        if let count @ 1.. = clients.len() {
-            self.env.context.warn(format!(
-                "closed the clients that were waiting for replies ({count}): their writes may not \
-                 be in the WAL"
-            ));
-        }
-        for client in clients {
-            self.clients.disconnect(&mut self.env, client);
-        }
+    pub fn awaited_block_seq(&self) -> Option<u64> {
+        self.slots.feed.disk.as_ref()?.wal.awaited_block_seq()
     }
 }
 
@@ -806,6 +770,7 @@ impl Shard {
                 .clients
                 .connections
                 .get(connection_id)
+                .filter(|client| !client.awaits_wal_write)
                 .map_or(&[], |client| client.outbox.next_unsent_slice()),
             ClientOrPeer::Peer => self.env.peers.output(connection_id),
         }
@@ -823,7 +788,7 @@ impl Shard {
     /// needs its own call of [`Self::sent`].
     #[inline]
     pub fn output_slices(&self, connection_id: ConnectionId) -> [&[u8]; 3] {
-        match self.clients.connections.get(connection_id) {
+        match self.clients.connections.get(connection_id).filter(|it| !it.awaits_wal_write) {
             Some(client) => client.outbox.next_unsent_slices(),
             None => [self.output(connection_id), &[], &[]],
         }

@@ -36,7 +36,7 @@ paths! {
     /// The paths that `sim slots` must reach.
     FORWARDING:
         DeferredCommand, HeldRequest, Redirect, RedirectByFence, ReadAtFollower, CanceledWrite,
-        LateWrite, FullSnapshotWindow;
+        LateWrite, FullSnapshotWindow, SlowWalWrite, HeldEarlyReply, EarlyReplyAtSibling;
     /// The paths that `sim administration` must reach.
     ADMINISTRATION:
         AwaitedEarlierCommand, CommandCheckedAgain, ForbiddenCommit, CanceledWriteOfAbsentNode;

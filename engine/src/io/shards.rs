@@ -8,6 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 
 use piccolo_core::shard::{Shard, Sibling, Siblings};
 
+use super::wal_thread::ShardWalChannelEnd;
+
 /// All shards of a node, by number.
 #[derive(Debug)]
 pub(super) struct Shards(Box<[CachePaddedShard]>);
@@ -33,6 +35,19 @@ impl Shards {
             Err(TryLockError::Poisoned(shard)) => Some(shard.into_inner()),
             Err(TryLockError::WouldBlock) => None,
         }
+    }
+}
+
+/// A [`ThreadShardHandle`] without its lock, which another thread can take over.
+#[derive(Debug)]
+pub(super) struct UnlockedShardHandle {
+    shards: &'static Shards,
+    index: u16,
+}
+
+impl UnlockedShardHandle {
+    pub(super) fn for_this_thread(self) -> ThreadShardHandle {
+        ThreadShardHandle::new(self.shards, self.index)
     }
 }
 
@@ -65,6 +80,10 @@ impl ThreadShardHandle {
         }
     }
 
+    pub(super) fn into_unlocked(self) -> UnlockedShardHandle {
+        UnlockedShardHandle { shards: self.shards, index: self.index }
+    }
+
     /// Locks the shard permanently, so that no sibling writes to it after its last WAL block.
     #[expect(clippy::mem_forget, reason = "the process is about to exit")]
     pub(super) fn lock_forever(mut self) {
@@ -73,8 +92,8 @@ impl ThreadShardHandle {
     }
 
     /// Runs one turn of the shard.
-    pub(super) fn turn(&mut self) {
-        let mut siblings = UnlockedSiblings { shards: self.shards, locked_sibling: None };
+    pub(super) fn turn(&mut self, wal: Option<&ShardWalChannelEnd>) {
+        let mut siblings = UnlockedSiblings { shards: self.shards, wal, locked_sibling: None };
         self.lock().turn_with_siblings(&mut siblings);
     }
 }
@@ -82,6 +101,7 @@ impl ThreadShardHandle {
 /// Access to siblings that are not locked at the moment, one at a time.
 struct UnlockedSiblings<'a> {
     shards: &'a Shards,
+    wal: Option<&'a ShardWalChannelEnd>,
     locked_sibling: Option<MutexGuard<'a, Shard>>,
 }
 
@@ -95,6 +115,9 @@ impl Siblings for UnlockedSiblings<'_> {
 
     #[inline]
     fn release(&mut self) {
+        if let Some((wal, sibling)) = self.wal.zip(self.locked_sibling.as_deref_mut()) {
+            wal.queue_blocks(sibling, false);
+        }
         self.locked_sibling = None;
     }
 }

@@ -1,5 +1,6 @@
 //! The WAL thread: replays the WAL into the shards at startup, then writes their changes to it.
 
+use std::fmt::Debug;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering::SeqCst};
@@ -7,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::Duration;
 
-use crossbeam_queue::ArrayQueue;
+use crossbeam_queue::{ArrayQueue, SegQueue};
 use piccolo_core::node::Persistence;
 use piccolo_core::shard::{Shard, ShardBuilder, SharedCounters};
 use piccolo_gossip::Roster;
@@ -16,7 +17,7 @@ use piccolo_schema::locator::Locator;
 use piccolo_store::allocator::populate_spare_slab;
 use piccolo_text::log_limiter::LogLimiter;
 use piccolo_wal::message::{DiskFault, DiskStatus, ReplayBatch};
-use piccolo_wal::{DiskError, StoredVotes, WalLoader, Writer};
+use piccolo_wal::{Block, DiskError, StoredVotes, WalLoader, Writer};
 
 use super::clock::Clock;
 use super::data_directory::DataDirectory;
@@ -25,7 +26,6 @@ use super::fs_directory::FsDirectory;
 use super::shared_writer::{FsWriter, SharedWriter};
 use super::thread_waker::ThreadWaker;
 use super::wal_fsync::{CACHED_CHUNK_BYTES, drop_cached_chunks};
-use super::wal_queue::{BlockQueue, PollPolicy};
 
 /// Interval between two log lines on the progress of replay.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,8 +35,12 @@ const READ_AHEAD_BATCHES_MAX: usize = 16;
 /// Replay reads no further while the shards have this much to replay, as with a large value.
 const READ_AHEAD_BYTES_LIMIT: usize = 4 << 20;
 
-/// How long a shard's replies wait for the WAL thread, which may be in a blocking fsync.
-const WRITE_THROUGH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a shard waits for another thread to write its block, before it goes on without that.
+const WRITE_WAIT_MAX: Duration = Duration::from_millis(2);
+/// The same in the shard's last turn, after which no reply can be sent.
+const LAST_WRITE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A write is slow if it takes longer than [`WRITE_WAIT_MAX`], and this much for each byte.
+const COPY_NANOS_PER_BYTE: u64 = 2;
 
 /// The reactor's handle to the WAL thread.
 #[derive(Debug)]
@@ -58,10 +62,9 @@ pub(super) struct WalThread {
 struct WalWorker {
     /// One channel per shard; none if the node keeps no keys on disk.
     channels: Vec<Arc<WalChannel>>,
-    blocks_to_write: BlockQueue,
+    /// Bounded by backpressure in the shards, whose writes wait while too much is not on disk.
+    blocks_to_write: SegQueue<Block>,
     writer: SharedWriter,
-    /// How often a shard could not write changes that it had already answered.
-    write_through_failures: AtomicU64,
     /// The [size](pending_bytes) of the batches that are queued or being replayed.
     replay_bytes_pending: AtomicUsize,
     shard_counters: Arc<[SharedCounters]>,
@@ -100,9 +103,8 @@ impl WalThread {
             .collect();
         let worker = Arc::new(WalWorker {
             channels,
-            blocks_to_write: BlockQueue::new(directory.settings.sync),
+            blocks_to_write: SegQueue::new(),
             writer: SharedWriter::default(),
-            write_through_failures: 0.into(),
             replay_bytes_pending: 0.into(),
             shard_counters,
             clock,
@@ -117,6 +119,7 @@ impl WalThread {
         let thread_worker = Arc::clone(&worker);
         let thread = thread::Builder::new()
             .name("log-write".into())
+            .stack_size(piccolo_script::STACK_BYTES)
             .spawn(move || thread_worker.run(directory, me))?;
         Ok(Self { roster, wal_was_nonempty_at_start, persistence, path, worker, thread })
     }
@@ -129,8 +132,6 @@ impl WalThread {
             worker: self.worker.clone(),
             wal_thread: self.thread.thread().clone(),
             shard_index: shard.into(),
-            is_write_through_failing: false,
-            handled_failures: 0,
         })
     }
 
@@ -194,6 +195,9 @@ struct WalChannel {
     has_replay_failed: AtomicBool,
     /// The latest disk status from the WAL thread, until the shard takes it.
     disk_status: ArrayQueue<DiskStatus>,
+    /// The block whose write must wake the shard; 0 for none.
+    awaited_block_seq: AtomicU64,
+    standby: OnceLock<Arc<dyn Standby>>,
 }
 
 impl WalChannel {
@@ -204,21 +208,20 @@ impl WalChannel {
             needs_another_pass: AtomicBool::new(false),
             has_replay_failed: AtomicBool::new(false),
             disk_status: ArrayQueue::new(1),
+            awaited_block_seq: AtomicU64::new(0),
+            standby: OnceLock::new(),
         }
     }
 }
 
 /// The shard's end of a [`WalChannel`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct ShardWalChannelEnd {
     channel: Arc<WalChannel>,
     worker: Arc<WalWorker>,
     /// A handle to unpark the WAL thread.
     wal_thread: Thread,
     shard_index: usize,
-    is_write_through_failing: bool,
-    /// The `write_through_failures` for which this shard has closed its clients.
-    handled_failures: u64,
 }
 
 impl ShardWalChannelEnd {
@@ -248,45 +251,73 @@ impl ShardWalChannelEnd {
         }
     }
 
-    /// Sends the blocks that are due to the WAL thread; all blocks, in the shard's `last` turn.
-    /// Call it before any reply leaves the shard.
-    pub(super) fn send_blocks(&mut self, shard: &mut Shard, last: bool) {
-        if let Some(block_seq) = shard.take_awaited_block_seq() {
-            self.write_through(shard, block_seq);
+    /// Sets what the WAL thread runs while this shard's thread is blocked in a write.
+    pub(super) fn set_standby(&self, standby: Arc<dyn Standby>) {
+        self.channel.standby.get_or_init(|| standby);
+    }
+
+    /// Queues a shard's sealed blocks for the writer. Returns whether there were any.
+    #[inline]
+    pub(super) fn queue_blocks(&self, shard: &mut Shard, is_last_turn: bool) -> bool {
+        let mut has_any = false;
+        while let Some(block) = shard.take_block(is_last_turn) {
+            self.worker.blocks_to_write.push(block);
+            has_any = true;
         }
-        // A sibling counts its failure before it sends its answers.
-        let failures = self.worker.write_through_failures.load(SeqCst);
-        if std::mem::replace(&mut self.handled_failures, failures) != failures {
-            shard.close_clients_awaiting_replies();
-        }
-        while let Some(block) = shard.take_block(last) {
-            self.worker.blocks_to_write.push(block, &self.wal_thread);
+        has_any
+    }
+
+    /// Call after a turn. Queues its blocks, and returns the writer if this thread should
+    /// [append](Self::append) them. It may first wait briefly for another thread that has it.
+    pub(super) fn begin_write(&self, shard: &mut Shard, is_last_turn: bool) -> Option<FsWriter> {
+        let has_blocks = self.queue_blocks(shard, is_last_turn);
+        let is_behind = self.channel.awaited_block_seq.load(SeqCst) != 0;
+        let Some(block_seq) = shard.awaited_block_seq().filter(|_| has_blocks || !is_behind) else {
+            if has_blocks {
+                self.wal_thread.unpark();
+            }
+            return None;
+        };
+        let timeout = match (is_last_turn, is_behind) {
+            (true, _) => LAST_WRITE_WAIT_MAX,
+            (false, true) => Duration::ZERO,
+            (false, false) => WRITE_WAIT_MAX,
+        };
+        self.worker.writer.borrow(
+            (self.shard_index, &self.wal_thread),
+            (self.worker.clock, timeout),
+            || self.written_block_seq() >= block_seq,
+        )
+    }
+
+    /// Appends the queued blocks of all shards, and gives the writer back. This may block.
+    pub(super) fn append(&self, mut writer: FsWriter) {
+        let (needs_work, was_slow) = self.worker.append(&mut writer);
+        self.worker.writer.give_back(writer, was_slow == Some(true));
+        if needs_work {
+            self.wal_thread.unpark();
         }
     }
 
-    /// Returns once the kernel has the shard's blocks up to `block_seq`, or a failure is counted.
-    fn write_through(&mut self, shard: &mut Shard, block_seq: u64) {
-        if self.is_write_through_failing && shard.has_failed_disk() {
-            // No client has made these changes: keys expire even while writes are refused.
-            return;
-        }
-        let WalWorker { blocks_to_write, writer, clock, .. } = &*self.worker;
-        while let Some(block) = shard.take_block(false) {
-            blocks_to_write.push_without_waking(block);
-        }
-        let (block, timeout) = ((self.shard_index, block_seq), (*clock, WRITE_THROUGH_TIMEOUT));
-        let result = writer.write_until(block, timeout, |writer, now| {
-            blocks_to_write.drain(|block| writer.push(block));
-            if writer.write_through(now) {
-                self.wal_thread.unpark();
-            }
-        });
-        self.is_write_through_failing = result.is_err();
-        if let Err(fault) = result {
-            shard.on_write_through_failed(fault);
-            self.worker.write_through_failures.fetch_add(1, SeqCst);
+    /// Ends the shard's turn, and has the shard woken if the kernel lacks some of its blocks.
+    pub(super) fn finish_turn(&self, shard: &mut Shard) {
+        let written = self.written_block_seq();
+        shard.finish_turn(written);
+        let awaited = shard.awaited_block_seq().map_or(0, |_| written + 1);
+        if self.channel.awaited_block_seq.swap(awaited, SeqCst) != awaited && awaited != 0 {
+            self.wal_thread.unpark();
         }
     }
+
+    fn written_block_seq(&self) -> u64 {
+        self.worker.shard_counters[self.shard_index].wal.written_block_seq.get()
+    }
+}
+
+/// Runs a shard on the WAL thread.
+pub(super) trait Standby: Debug + Send + Sync {
+    /// Returns once the shard's own thread has finished its write.
+    fn run_shard(&self);
 }
 
 impl WalWorker {
@@ -393,14 +424,45 @@ impl WalWorker {
         }
     }
 
+    /// Appends the queued blocks, as far as that needs no fsync. Returns whether the WAL thread has
+    /// work, and if anything was written, whether that was slow.
+    fn append(&self, writer: &mut FsWriter) -> (bool, Option<bool>) {
+        while let Some(block) = self.blocks_to_write.pop() {
+            writer.push(block);
+        }
+        let (began, bytes_before) = (self.clock.now().moment, writer.unsynced_bytes());
+        let needs_work = writer.append(began);
+        let bytes = writer.unsynced_bytes() - bytes_before;
+        let took = self.clock.now().moment.since(began);
+        self.publish_written_blocks(writer);
+        let is_slow = took > WRITE_WAIT_MAX + Duration::from_nanos(bytes * COPY_NANOS_PER_BYTE);
+        (needs_work, (bytes > 0).then_some(is_slow))
+    }
+
+    /// Also wakes the shards that have gone on without their blocks.
+    fn publish_written_blocks(&self, writer: &FsWriter) {
+        for (shard, &written) in writer.written_block_seqs().iter().enumerate() {
+            let gauge = &self.shard_counters[shard].wal.written_block_seq;
+            if gauge.get() != written {
+                gauge.set(written);
+            }
+            let channel = &self.channels[shard];
+            if (1..=written).contains(&channel.awaited_block_seq.load(SeqCst)) {
+                channel.disk_status.force_push(writer.status(shard));
+                channel.shard_waker.wake();
+            }
+        }
+    }
+
     /// Writes the shards' blocks and the rosters, and sends each shard its disk status, until told
     /// to stop. Write errors are logged and retried; only a failure of the final flush is returned.
     fn run_write_loop(&self, mut writer: FsWriter) -> Result<(), DiskError> {
-        let (mut poll_policy, mut error_limiter) = (PollPolicy::default(), LogLimiter::default());
+        let (mut is_slow, mut error_limiter) = (false, LogLimiter::default());
         loop {
-            let (should_stop, now, previous_fault) =
-                (self.should_stop.load(SeqCst), self.clock.now(), writer.fault());
-            let deferrable_blocks = self.blocks_to_write.drain(|block| writer.push(block));
+            let (should_stop, previous_fault) = (self.should_stop.load(SeqCst), writer.fault());
+            is_slow = self.append(&mut writer).1.unwrap_or(is_slow);
+            self.writer.on_written();
+            let now = self.clock.now();
             if let Some((number, roster, locator)) = self.pending_roster.pop() {
                 writer.set_locator(locator);
                 writer.push_roster(number, roster);
@@ -417,14 +479,20 @@ impl WalWorker {
                     "cannot write the WAL: {error}; writes are refused until a retry succeeds"
                 );
             }
+            self.publish_written_blocks(&writer);
             while let Some((shard, status)) = writer.next_changed_status() {
                 self.channels[shard].disk_status.force_push(status);
                 self.channels[shard].shard_waker.wake();
             }
             self.publish_gauges_and_log_faults(&writer, previous_fault);
-            let polls = poll_policy.should_poll(deferrable_blocks, now.moment);
             let timeout = writer.deadline().since(self.clock.now().moment);
-            writer = self.writer.lend(writer, || self.blocks_to_write.wait(timeout, polls));
+            // Waiting for an fsync may have consumed an unpark that was meant for new blocks.
+            let timeout = if self.blocks_to_write.is_empty() { timeout } else { Duration::ZERO };
+            writer = self.writer.lend((writer, &mut is_slow), timeout, |shard| {
+                if let Some(standby) = self.channels[shard].standby.get() {
+                    standby.run_shard();
+                }
+            });
         }
     }
 

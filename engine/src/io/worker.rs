@@ -7,6 +7,7 @@ pub(super) mod long_script;
 mod migrate;
 mod process_stats;
 mod socket;
+mod standby;
 mod tcp;
 mod tls_stream;
 
@@ -33,6 +34,7 @@ use long_script::LongScripts;
 use migrate::MigrateThreads;
 pub(super) use process_stats::ProcessSampler;
 use socket::Socket;
+use standby::WorkerStandby;
 
 /// Maximum events returned by one poll.
 const EVENTS_PER_POLL_MAX: usize = 1024;
@@ -49,8 +51,8 @@ pub(super) enum SiblingMessage {
 
 /// The event loop of one shard's thread: moves data between the shard, its sockets and its queues.
 #[derive(Debug)]
-pub(super) struct Worker {
-    shard: ThreadShardHandle,
+pub(super) struct Worker<S = ThreadShardHandle> {
+    shard: S,
     connections: Connections,
     long_scripts: LongScripts,
     migrate: MigrateThreads,
@@ -65,6 +67,23 @@ pub(super) struct Worker {
     process_sampler: ProcessSampler,
     /// The reactor has sent `Stop`, so the current turn is the last: its deadline for the replies.
     exit_at: Option<Moment>,
+}
+
+impl<S> Worker<S> {
+    fn map_shard<T>(self, map: impl FnOnce(S) -> T) -> Worker<T> {
+        Worker {
+            shard: map(self.shard),
+            connections: self.connections,
+            long_scripts: self.long_scripts,
+            migrate: self.migrate,
+            queues: self.queues,
+            clock: self.clock,
+            unsent_route_updates: self.unsent_route_updates,
+            busy_since: self.busy_since,
+            process_sampler: self.process_sampler,
+            exit_at: self.exit_at,
+        }
+    }
 }
 
 impl Worker {
@@ -93,44 +112,64 @@ impl Worker {
     /// Runs until the reactor sends [`ReactorToShardMessage::Stop`].
     pub(super) fn run(mut self) {
         let mut events = Events::with_capacity(EVENTS_PER_POLL_MAX);
+        let waker = self.queues.own_waker.clone();
+        let wal = self.queues.wal.clone().map(|wal| (WorkerStandby::register(&wal, waker), wal));
         let deadline = loop {
-            self.wait(&mut events);
-            // Lock before reading the clock: waiting for a sibling does not count as busy time.
-            self.shard.lock();
-            let now = self.clock.now();
-            self.record_busy_time(now.moment);
-            self.busy_since = Some(now.moment);
-            self.shard.lock().set_now(now);
-            self.connections.handle_events(self.shard.lock(), &events);
-            self.receive_from_reactor();
-            self.receive_from_siblings();
-            self.migrate.deliver_answers(self.shard.lock());
-            if let Some(wal) = &self.queues.wal {
-                wal.deliver_replay_and_disk_status(self.shard.lock());
+            self.wait(&mut events, free_dropped_pages());
+            self.run_turn(&events);
+            if let Some((standby, wal)) = &wal
+                && let Some(writer) = wal.begin_write(self.shard.lock(), self.exit_at.is_some())
+            {
+                self = standby.cover(self, || wal.append(writer));
             }
-            if let Some(process) = self.process_sampler.sample_if_due(now.moment) {
-                if self.process_sampler.is_release_due(process.resident_bytes, now.moment) {
-                    self.shard.lock().release_memory();
-                }
-                self.shard.lock().set_process_stats(process);
-            }
-            self.connections.read_all(self.shard.lock());
-            self.connections.close_overdue_handshakes(self.shard.lock(), now.moment);
-            self.refresh_clock();
-            self.long_scripts.during(&mut self.connections, &self.queues, || self.shard.turn());
-            if let Some(wal) = &mut self.queues.wal {
-                wal.send_blocks(self.shard.lock(), self.exit_at.is_some());
-            }
-            self.run_shard_actions();
-            self.connections.flush(self.shard.lock());
-            self.connections.close_finished();
-            self.send_to_siblings();
-            self.migrate.send_requests(self.shard.lock());
+            self.finish_turn();
             if let Some(deadline) = self.exit_at {
                 break deadline;
             }
         };
         self.exit(deadline);
+    }
+
+    /// Passes all input to the shard, and lets it work.
+    #[inline]
+    fn run_turn(&mut self, events: &Events) {
+        // Lock before reading the clock: waiting for a sibling does not count as busy time.
+        self.shard.lock();
+        let now = self.clock.now();
+        self.record_busy_time(now.moment);
+        self.busy_since = Some(now.moment);
+        self.shard.lock().set_now(now);
+        self.connections.handle_events(self.shard.lock(), events);
+        self.receive_from_reactor();
+        self.receive_from_siblings();
+        self.migrate.deliver_answers(self.shard.lock());
+        if let Some(wal) = &self.queues.wal {
+            wal.deliver_replay_and_disk_status(self.shard.lock());
+        }
+        if let Some(process) = self.process_sampler.sample_if_due(now.moment) {
+            if self.process_sampler.is_release_due(process.resident_bytes, now.moment) {
+                self.shard.lock().release_memory();
+            }
+            self.shard.lock().set_process_stats(process);
+        }
+        self.connections.read_all(self.shard.lock());
+        self.connections.close_overdue_handshakes(self.shard.lock(), now.moment);
+        self.refresh_clock();
+        let wal = self.queues.wal.as_ref();
+        self.long_scripts.during(&mut self.connections, &self.queues, || self.shard.turn(wal));
+    }
+
+    /// Sends the shard's output, except what depends on WAL blocks that are not written yet.
+    #[inline]
+    fn finish_turn(&mut self) {
+        if let Some(wal) = &self.queues.wal {
+            wal.finish_turn(self.shard.lock());
+        }
+        self.run_shard_actions();
+        self.connections.flush(self.shard.lock());
+        self.connections.close_finished();
+        self.send_to_siblings();
+        self.migrate.send_requests(self.shard.lock());
     }
 
     /// Closes the connections by `deadline`, and warns of what clients may not receive.
@@ -152,9 +191,9 @@ impl Worker {
     }
 
     /// Unlocks the shard for its siblings, and polls until an event or the shard's deadline. Does
-    /// not block if a queue or a connection has work, or if pages remain to be freed.
-    fn wait(&mut self, events: &mut Events) {
-        let timeout = if free_dropped_pages() { Duration::ZERO } else { self.next_poll_timeout() };
+    /// not block if a queue or a connection has work, or if the thread `is_busy`.
+    fn wait(&mut self, events: &mut Events, is_busy: bool) {
+        let timeout = if is_busy { Duration::ZERO } else { self.next_poll_timeout() };
         self.queues.own_waker.sleep.announce();
         let timeout =
             if self.queues.is_idle() && self.migrate.is_idle() { timeout } else { Duration::ZERO };

@@ -27,6 +27,7 @@ pub mod replay;
 mod segment;
 pub mod simulated;
 mod space;
+mod unstored;
 mod unsynced;
 mod unsynced_limit;
 pub mod wal_buffer;

@@ -5,7 +5,6 @@ use piccolo_schema::time::UnixMillis;
 
 use super::policy::SyncPolicy;
 use super::segment::BLOCK_HEADER_BYTES;
-use super::wal_buffer::BLOCK_BYTES_TARGET;
 
 /// A batch of WAL items from one shard, on its way to the disk.
 #[derive(Debug)]
@@ -40,13 +39,6 @@ pub struct Block {
 }
 
 impl Block {
-    /// Whether the block may wait a few milliseconds, to be written with those of other shards.
-    pub fn is_deferrable(&self, policy: SyncPolicy) -> bool {
-        self.policy.unwrap_or(policy) != SyncPolicy::Always
-            && !self.is_urgent
-            && self.bytes.len() < BLOCK_BYTES_TARGET
-    }
-
     /// An empty block with capacity for this many bytes of items.
     pub(super) fn new(shard: u16, block_seq: u64, capacity: usize) -> Self {
         let mut bytes = Vec::with_capacity(BLOCK_HEADER_BYTES + capacity);

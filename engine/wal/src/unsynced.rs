@@ -1,8 +1,7 @@
 //! What a shard has written to the WAL that no fsync has made durable yet.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::{Moment, Now};
 
 use super::unsynced_limit::{UnsyncedLimit, UnsyncedPool};
@@ -102,46 +101,5 @@ impl UnsyncedBlocks {
     /// When the oldest block was sealed.
     pub(crate) fn oldest_sealed_at(&self) -> Option<Now> {
         self.blocks.front().map(|block| block.sealed_at)
-    }
-}
-
-/// Under the `always` policy: the changes that must not be acknowledged until they are durable.
-#[derive(Debug, Default)]
-pub struct UnsyncedChanges {
-    /// Each with its block sequence number, oldest first.
-    changes: VecDeque<(u64, Slot, Version)>,
-    /// For each slot with such changes: their count, and the last version that became durable.
-    count_and_durable_by_slot: BTreeMap<Slot, (usize, Version)>,
-}
-
-impl UnsyncedChanges {
-    /// Records that the change of `slot` to `version` waits for the fsync of block `block_seq`.
-    pub(super) fn push(&mut self, block_seq: u64, slot: Slot, version: Version) {
-        self.changes.push_back((block_seq, slot, version));
-        self.count_and_durable_by_slot.entry(slot).or_default().0 += 1;
-    }
-
-    /// Marks the next change as durable, if its block has at most this sequence number. Returns the
-    /// slot of the change.
-    pub fn pop_if_durable(&mut self, block_seq: u64) -> Option<Slot> {
-        let (_, slot, version) =
-            self.changes.pop_front_if(|(block_of_change, ..)| *block_of_change <= block_seq)?;
-        match self.count_and_durable_by_slot.get_mut(&slot) {
-            Some((count @ 2.., durable)) => (*count, *durable) = (*count - 1, version),
-            _ => drop(self.count_and_durable_by_slot.remove(&slot)),
-        }
-        Some(slot)
-    }
-
-    /// The slots with changes that are not durable.
-    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
-        self.count_and_durable_by_slot.keys().copied()
-    }
-
-    /// The last durable version of a slot, or `None` if all of it is durable. It is zero until the
-    /// first of the slot's pending changes becomes durable.
-    #[inline]
-    pub(super) fn last_durable_version(&self, slot: Slot) -> Option<Version> {
-        self.count_and_durable_by_slot.get(&slot).map(|(_, durable)| *durable)
     }
 }

@@ -6,8 +6,8 @@ mod checkpoints;
 mod diffs;
 mod incremental;
 mod learners;
+mod stored;
 mod votes;
-mod write_through;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -27,7 +27,8 @@ use super::message::{Block, DiskFault, DiskStatus};
 use super::policy::SyncPolicy;
 use super::position::{SlotPosition, SlotSource};
 use super::segment::BLOCK_HEADER_BYTES;
-use super::unsynced::{UnsyncedBlocks, UnsyncedChanges};
+use super::unstored::UnstoredChanges;
+use super::unsynced::UnsyncedBlocks;
 use super::unsynced_limit::UnsyncedPool;
 use backoff::Backoff;
 use checkpoints::ShardRewriteProgress;
@@ -35,9 +36,6 @@ use incremental::IncrementalCheckpoint;
 use learners::LearnerCheckpoints;
 use votes::Votes;
 
-/// How long changes are batched unless a caller waits for them. A killed process loses the batch,
-/// but each block costs a wake-up of the writer thread.
-const BATCH_DELAY: Duration = Duration::from_millis(4);
 /// Size at which a block is sealed immediately.
 pub(crate) const BLOCK_BYTES_TARGET: usize = 256 << 10;
 /// Writes wait (backpressure) once the oldest non-durable change is this old.
@@ -55,15 +53,13 @@ pub struct WalBuffer {
     pub policy: SyncPolicy,
     /// The last block with changes that were answered under an earlier policy.
     earlier_policy_block_seq: u64,
-    /// See [`Self::set_write_through`].
-    is_write_through: bool,
-    /// The last block with a change, until [`Self::take_awaited_block_seq`]; 0 for none.
-    changed_block_seq: u64,
+    /// The last block that was sealed when the latest turn ended.
+    turn_block_seq: u64,
+    /// The last block that the kernel is known to have.
+    written_block_seq: u64,
     /// Orders the keys of a checkpoint.
     pub hasher: KeyHasher,
     open_block: Block,
-    /// When the open block must be sealed. Set at the end of the first turn that adds to it.
-    seal_deadline: Option<Moment>,
     /// While set, a full open block is not sealed. See [`Self::keep_in_one_block`].
     keeps_block_open: bool,
     /// Finished blocks that have not been taken for the writer yet, oldest first.
@@ -80,8 +76,7 @@ pub struct WalBuffer {
     /// The writer's latest status for this shard: last durable block, rewrite count and fault.
     status: DiskStatus,
     rewrite: Option<ShardRewriteProgress>,
-    /// The changes whose replies wait for an fsync.
-    pub unsynced_changes: UnsyncedChanges,
+    unstored: UnstoredChanges,
     /// *Unlogged* slots: their changes are not written to the WAL, because the disk fell behind
     /// their leader or a large snapshot arrived. The WAL keeps their older state until a new
     /// checkpoint completes.
@@ -117,11 +112,10 @@ impl WalBuffer {
         Self {
             policy,
             earlier_policy_block_seq: 0,
-            is_write_through: false,
-            changed_block_seq: 0,
+            turn_block_seq: 0,
+            written_block_seq: 0,
             hasher,
             open_block: Block::new(shard, 1, 0),
-            seal_deadline: None,
             keeps_block_open: false,
             sealed_blocks: VecDeque::new(),
             unsynced: UnsyncedBlocks::new(unsynced_bytes_max),
@@ -131,7 +125,7 @@ impl WalBuffer {
             status: DiskStatus::default(),
             rewrite: None,
             rewritten_slots: SlotSet::default(),
-            unsynced_changes: UnsyncedChanges::default(),
+            unstored: UnstoredChanges::default(),
             unlogged_slots: SlotSet::default(),
             unlogged_since: UnixMillis(0),
             incremental_checkpoints: BTreeMap::new(),
@@ -188,11 +182,8 @@ impl WalBuffer {
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.on_wal_growth(bytes);
         }
-        if bytes > 0 {
-            self.changed_block_seq = self.open_block.block_seq;
-        }
         if self.policy == SyncPolicy::Always && !self.is_unlogged(slot) {
-            self.unsynced_changes.push(self.open_block.block_seq, slot, version);
+            self.unstored.push(self.open_block.block_seq, slot, version);
         }
         self.seal_if_full();
     }
@@ -226,27 +217,6 @@ impl WalBuffer {
         !self.unlogged_slots.is_empty()
     }
 
-    /// Under `always`: the last durable version of a slot, or `None` if all of it is durable. Zero
-    /// for an unlogged slot. Always `None` under the other policies.
-    #[inline]
-    pub fn last_durable_version(&self, slot: Slot) -> Option<Version> {
-        if self.policy != SyncPolicy::Always {
-            return None;
-        }
-        if self.is_unlogged(slot) {
-            Some(Version::ZERO)
-        } else {
-            self.unsynced_changes.last_durable_version(slot)
-        }
-    }
-
-    /// All slots for which [`Self::last_durable_version`] may return a version.
-    #[doc(hidden)]
-    pub fn unsynced_slots(&self) -> impl Iterator<Item = Slot> {
-        let unlogged = self.has_unlogged_slots().then(Slot::all).into_iter().flatten();
-        unlogged.chain(self.unsynced_changes.slots())
-    }
-
     /// Changes the fsync policy, here and in the writer. Earlier changes are fsynced at once.
     #[doc(hidden)]
     pub fn set_policy(&mut self, policy: SyncPolicy) {
@@ -276,7 +246,7 @@ impl WalBuffer {
     }
 
     /// The sequence number of the last non-empty block.
-    pub(crate) fn last_nonempty_block_seq(&self) -> u64 {
+    pub fn last_nonempty_block_seq(&self) -> u64 {
         self.open_block.block_seq - u64::from(!self.has_items())
     }
 
@@ -285,7 +255,7 @@ impl WalBuffer {
         block_seq <= self.status.synced
     }
 
-    /// Writes checkpoint chunks that are due, and seals the open block if it is due or full.
+    /// Writes checkpoint chunks that are due, and seals the open block unless it is empty.
     #[inline]
     pub fn end_turn(&mut self, now: Now, slots: &impl SlotSource) {
         self.now = now;
@@ -295,22 +265,13 @@ impl WalBuffer {
         if self.rewrite.is_some() && !self.has_open_diffs() {
             self.continue_rewrite(slots);
         }
-        if self.has_items() {
-            let seal_deadline = *self.seal_deadline.get_or_insert(now.moment + BATCH_DELAY);
-            if self.policy == SyncPolicy::Always
-                || self.is_write_through
-                || self.open_block.is_urgent
-                || seal_deadline <= now.moment
-                || self.open_block.bytes.len() >= BLOCK_BYTES_TARGET
-            {
-                self.seal();
-            }
-        }
+        self.seal_if_not_empty();
+        self.turn_block_seq = self.open_block.block_seq - 1;
     }
 
     /// Whether the open block is worth sealing: it has items, or a caller has requested an fsync.
     #[inline]
-    fn has_items(&self) -> bool {
+    pub fn has_items(&self) -> bool {
         self.open_block.bytes.len() > BLOCK_HEADER_BYTES || self.open_block.is_urgent
     }
 
@@ -369,6 +330,7 @@ impl WalBuffer {
     }
 
     /// Seals the open block now, unless it is empty.
+    #[inline]
     pub fn seal_if_not_empty(&mut self) {
         if self.has_items() {
             self.seal();
@@ -376,7 +338,7 @@ impl WalBuffer {
     }
 
     /// Queues the open block for the writer, counts it as unsynced, and opens the next one.
-    fn seal(&mut self) {
+    pub fn seal(&mut self) {
         let Block { shard, block_seq, policy, .. } = self.open_block;
         let bytes = self.open_block.bytes.len();
         let next = Block::new(shard, block_seq + 1, bytes.min(BLOCK_BYTES_TARGET) / 8 * 9);
@@ -385,7 +347,6 @@ impl WalBuffer {
         self.unsynced.push(block_seq, bytes, self.now);
         let is_urgent = block.is_urgent || self.is_over_unsynced_limit();
         self.sealed_blocks.push_back(Block { item_bytes, wall_time, is_urgent, ..block });
-        self.seal_deadline = None;
         self.bytes_since_full += bytes;
     }
 
@@ -409,6 +370,7 @@ impl WalBuffer {
             self.bytes_since_full = 0;
         }
         self.status = status;
+        self.on_written(status.synced);
         status.synced
     }
 
@@ -487,12 +449,6 @@ impl WalBuffer {
         self.stalled_since.is_some()
     }
 
-    /// Whether a turn is already scheduled to seal the open block, including anything added later.
-    #[inline]
-    pub fn is_seal_scheduled(&self) -> bool {
-        self.seal_deadline.is_some()
-    }
-
     /// Age of the oldest block that is not yet durable.
     pub fn oldest_unsynced_age(&self) -> Duration {
         self.unsynced
@@ -517,6 +473,6 @@ impl WalBuffer {
         };
         let rewrite = self.rewrite.filter(|_| !self.has_open_diffs());
         let rewrite = rewrite.map_or(Moment::NEVER, |it| it.deadline(self.now.moment));
-        catch_up_due.min(rewrite).min(self.seal_deadline.unwrap_or(Moment::NEVER))
+        if self.has_items() { self.now.moment } else { catch_up_due.min(rewrite) }
     }
 }

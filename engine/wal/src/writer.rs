@@ -64,8 +64,6 @@ pub struct Writer<D> {
     next_sync_marker_at: Moment,
     /// An fsync of the open segment has failed, so a later one proves nothing.
     has_fsync_failed: bool,
-    /// Replies may rely on blocks that are written, but not durable.
-    keeps_written_blocks: bool,
     /// For each shard: the sequence number of its last written block.
     written_block_seq_by_shard: Vec<u64>,
     /// For each shard: the sequence number of its last durable block.
@@ -162,7 +160,6 @@ impl<D: Directory> Writer<D> {
             next_sync_at: Moment(0),
             next_sync_marker_at: Moment::NEVER,
             has_fsync_failed: false,
-            keeps_written_blocks: false,
             written_block_seq_by_shard: vec![0; shards.into()],
             durable_block_seq_by_shard: vec![0; shards.into()],
             changed_shards: (0..shards.into()).filter(|_| rewrite.is_some()).collect(),
@@ -234,12 +231,14 @@ impl<D: Directory> Writer<D> {
 
     /// Appends the queued blocks, as far as that needs no fsync. Returns whether [`Self::work`] is
     /// due before its deadline: for an fsync, or for the other blocks. It meets any error again.
-    #[doc(hidden)]
-    pub fn write_through(&mut self, now: Moment) -> bool {
-        self.next_sync_marker_at = now + SYNC_INTERVAL_EVERYSEC;
-        let mut queued = self.unsynced_blocks.range(self.written_block_count..);
-        if !queued.all(|block| self.chain.has_format_for(block)) {
+    pub fn append(&mut self, now: Moment) -> bool {
+        let queued = || self.unsynced_blocks.range(self.written_block_count..);
+        // These change the `node` file, which must be durable first.
+        if queued().any(|it| !self.chain.has_format_for(it) || it.requires_fsyncs.is_some()) {
             return true;
+        }
+        if queued().any(|block| block.item_bytes > 0) {
+            self.next_sync_marker_at = now + SYNC_INTERVAL_EVERYSEC;
         }
         while self.written_block_count < self.unsynced_blocks.len() {
             let has_room =
@@ -252,22 +251,14 @@ impl<D: Directory> Writer<D> {
             || !self.is_syncing() && (self.is_sync_early() || self.next_sync_at <= now)
     }
 
-    /// From now on, the written blocks are fsynced before a segment is abandoned, if possible.
-    #[doc(hidden)]
-    pub fn keep_written_blocks(&mut self) {
-        self.keeps_written_blocks = true;
+    /// The bytes that have been written, and are not durable yet.
+    pub fn unsynced_bytes(&self) -> u64 {
+        self.chain.unsynced_bytes()
     }
 
-    /// For each shard: the sequence number of the last block that the kernel has.
-    #[doc(hidden)]
+    /// For each shard: the sequence number of the last block that the kernel has been given.
     pub fn written_block_seqs(&self) -> &[u64] {
         &self.written_block_seq_by_shard
-    }
-
-    /// Why no block is written until a retry succeeds, if that is so.
-    #[doc(hidden)]
-    pub fn failure(&self) -> Option<DiskFault> {
-        self.failure
     }
 
     /// The status to send to a shard.
@@ -593,13 +584,12 @@ impl<D: Directory> Writer<D> {
     fn abandon_segment(&mut self) {
         // Whatever the result, blocks that are not known to be durable are written again.
         drop(self.end_sync(true));
-        if self.keeps_written_blocks && !self.has_fsync_failed {
+        if !self.has_fsync_failed {
             // The segment is cut to its durable length, which must include the answered writes.
             drop(self.sync());
         }
         self.chain.abandon_segment();
         (self.written_block_count, self.has_fsync_failed) = (0, false);
-        self.written_block_seq_by_shard.clone_from(&self.durable_block_seq_by_shard);
     }
 
     /// Refreshes the size statistics and the flags for a full disk and missing segments. Starts a

@@ -272,6 +272,21 @@ impl Batch {
         }
     }
 
+    /// Whether an acknowledgement in the batch lets its changes commit before their fsync.
+    pub fn has_applied_acks(&self) -> bool {
+        let mut infos = self.slot_messages.iter().map(|(_, info)| info);
+        infos.any(|info| matches!(info, DiskInfo::Position { applied_counts: true, .. }))
+    }
+
+    /// Makes the acknowledgements in the batch count only as far as their changes are durable.
+    pub fn limit_acks_to_durable(&mut self) {
+        for (_, info) in &mut self.slot_messages {
+            if let DiskInfo::Position { applied_counts, .. } = info {
+                *applied_counts = false;
+            }
+        }
+    }
+
     /// Adds the announcement of a slot's leader.
     pub fn push_route(&mut self, route: Route) {
         self.routes.push(route);

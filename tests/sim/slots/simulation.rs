@@ -146,7 +146,10 @@ impl Simulation {
         let sync = sync.filter(|_| scenario != Scenario::Messaging || sync == always);
         let never = (settings.has_unsynced_disks && replicas == 3).then_some(SyncPolicy::Never);
         if let Some(sync) = sync.or(never) {
-            (0..=nodes).for_each(|host| world.give_drive(host, Persistence::Keys, sync));
+            for host in 0..=nodes {
+                world.give_drive(host, Persistence::Keys, sync);
+                world.drive(host).slow_write_probability = [0.0, 0.02, 0.2][host % 3];
+            }
         } else if has_user(seed) {
             let sync = SyncPolicy::default();
             (0..=nodes).for_each(|host| world.give_drive(host, Persistence::Members, sync));
@@ -304,7 +307,10 @@ impl Simulation {
     }
 
     fn pick_fault(&mut self, may_join: bool) -> Fault {
-        if self.world.hosts[0].drive.is_some() && self.world.time.chance(0.15) {
+        let drive = self.world.hosts[0].drive.as_ref();
+        if drive.is_some_and(|it| it.persistence == Persistence::Keys)
+            && self.world.time.chance(0.15)
+        {
             return Fault::KillAll;
         }
         if self.replicas == 3 && self.world.time.chance(0.15) {

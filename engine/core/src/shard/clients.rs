@@ -17,6 +17,7 @@ pub(crate) mod dispatch;
 mod draining;
 mod failure;
 pub(crate) mod fast_path;
+mod held_output;
 mod idle;
 pub(crate) mod lending;
 mod memory_release;

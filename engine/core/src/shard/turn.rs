@@ -37,13 +37,15 @@ const IDLE_TICK_INTERVAL: Duration = Duration::from_millis(250);
 const CONNECTION_COMMANDS_PER_TURN_MAX: usize = 1024;
 
 impl Shard {
-    /// Runs one turn without direct access to sibling shards.
+    /// Runs a whole turn without direct access to sibling shards. The caller must write the turn's
+    /// WAL blocks before it sends any output.
     pub fn turn(&mut self) {
         self.turn_with_siblings(&mut NoSiblings);
+        self.finish_turn(self.awaited_block_seq().unwrap_or(0));
     }
 
     /// Runs one turn. Fast-path commands for a sibling's slots run directly if that sibling is
-    /// idle.
+    /// idle. With a WAL, [`Self::finish_turn`] must follow.
     pub fn turn_with_siblings(&mut self, siblings: &mut dyn Siblings) {
         self.clients.update_registers(&mut self.slots, &mut self.env);
         self.clients.begin_turn(&self.env.context);
@@ -77,18 +79,45 @@ impl Shard {
         self.clients.tick_fetches(&mut self.env);
         self.slots.check_late_voters(&mut self.env);
         self.slots.start_replica_fsyncs(&mut self.env);
-        self.env.peers.encode_link_batches(&mut self.env.context);
+        if self.slots.feed.disk.is_none() {
+            self.env.peers.encode_link_batches(&mut self.env.context);
+        }
         self.dispatch_events();
         self.clients.end_turn(&self.slots, &mut self.env);
         self.slots.write_wal(&self.env.context);
-        if let Some(history) = &mut self.slots.observers.history {
-            let tasks = &mut self.clients.connections.task_queue;
-            wake_waiting_polls(history, |task| tasks.wake(task), &mut self.env);
-        }
+        self.wake_polls();
         self.slots.lazy_free.free_dropped_tables();
         let context = &mut self.env.context;
         self.maintenance.publish_slot_stats(&mut self.slots, context);
         context.own_shared_counters().publish(&context.counters);
+    }
+
+    /// Releases the output that the kernel's blocks, up to `written_block_seq`, allow. If the
+    /// [awaited block](Self::awaited_block_seq) is not among them, the rest waits for a later turn,
+    /// which the caller must run once that block is written.
+    pub fn finish_turn(&mut self, written_block_seq: u64) {
+        let has_stored_changes = self.slots.on_blocks_written(&mut self.env, written_block_seq);
+        self.clients.release_held_output(&self.slots, &mut self.env);
+        if has_stored_changes {
+            self.slots.send_durable_votes(&mut self.env);
+            self.dispatch_events();
+            self.clients.end_turn(&self.slots, &mut self.env);
+            self.wake_polls();
+        }
+        let Some(disk) = &self.slots.feed.disk else { return };
+        if disk.is_write_slow || disk.wal.has_items() {
+            self.env.peers.limit_acks_to_durable();
+        }
+        self.env.peers.encode_link_batches(&mut self.env.context);
+        self.dispatch_events();
+    }
+
+    #[inline]
+    fn wake_polls(&mut self) {
+        if let Some(history) = &mut self.slots.observers.history {
+            let tasks = &mut self.clients.connections.task_queue;
+            wake_waiting_polls(history, |task| tasks.wake(task), &mut self.env);
+        }
     }
 
     /// Applies backpressure to client writes while the disk or an export is too far behind.
@@ -288,7 +317,7 @@ impl Shard {
         } else {
             self.tick_deadline
         };
-        let own = self.slots.feed.disk.as_ref().map_or(own, |disk| own.min(disk.wal.deadline()));
+        let own = self.slots.feed.disk.as_ref().map_or(own, |disk| own.min(disk.deadline()));
         let own =
             own.min(self.slots.late_voters.deadline()).min(self.slots.read_permits.deadline());
         own.min(self.clients.deadline(now)).min(self.maintenance.deadline(&self.slots, context))
@@ -303,7 +332,9 @@ impl Shard {
             let connection_id = client.id;
             if client.session.is_native(client.inbox.unread()) {
                 let before = self.env.context.counters.commands;
+                self.slots.allow_early_replies();
                 self.clients.process_native_input(&mut self.slots, &mut self.env, connection_id);
+                self.clients.connections.hold_if_replied_early(&mut self.slots, connection_id);
                 let counters = &mut self.env.context.counters;
                 counters.routed_commands += counters.commands - before;
                 continue;
@@ -384,6 +415,7 @@ impl Shard {
         // With eviction, only the slow path can decide whether a long value fits.
         let allows_fast_path = lent.is_none() || !self.env.context.memory.policy.evicts();
         let mut done = 0;
+        self.slots.allow_early_replies();
         while done < items.len() {
             if allows_fast_path {
                 let Self { clients: Clients { connections, .. }, slots, env, .. } = self;
@@ -401,6 +433,7 @@ impl Shard {
                 break;
             }
         }
+        self.clients.connections.hold_if_replied_early(&mut self.slots, connection_id);
         self.clients.consume_executed_commands(
             &mut self.env.context,
             connection_id,

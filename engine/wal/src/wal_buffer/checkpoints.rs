@@ -1,12 +1,14 @@
 //! Writes checkpoints to the WAL: of a slot whose contents were replaced, of unlogged slots, and of
 //! all slots during a WAL rewrite.
 
+use std::time::Duration;
+
 use piccolo_ring::group::Cursor;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::incremental::IncrementalCheckpoint;
-use super::{BATCH_DELAY, BLOCK_BYTES_TARGET, WalBuffer};
+use super::{BLOCK_BYTES_TARGET, WalBuffer};
 use crate::item::WalItem;
 use crate::position::{SlotSource, SlotState};
 
@@ -14,8 +16,9 @@ use crate::position::{SlotSource, SlotState};
 pub(super) const CHUNK_BYTES_TARGET: usize = 64 << 10;
 /// Checkpoint bytes written per byte of changes, so that a rewrite finishes under any write load.
 const CHECKPOINT_BYTES_PER_CHANGE_BYTE: usize = 2;
-/// Checkpoint bytes written per [`BATCH_DELAY`] when nothing changes: about 30 MB/s.
+/// Checkpoint bytes written per [`IDLE_CHECKPOINT_INTERVAL`] when nothing changes: about 30 MB/s.
 const IDLE_CHECKPOINT_BYTES: usize = 128 << 10;
+const IDLE_CHECKPOINT_INTERVAL: Duration = Duration::from_millis(4);
 
 /// A shard's progress in a WAL rewrite.
 #[derive(Clone, Copy, Debug, Default)]
@@ -239,7 +242,7 @@ impl WalBuffer {
     pub(super) fn continue_rewrite(&mut self, slots: &impl SlotSource) {
         let Some(mut rewrite) = self.rewrite else { return };
         if rewrite.next_idle_chunk_at <= self.now.moment {
-            rewrite.next_idle_chunk_at = self.now.moment + BATCH_DELAY;
+            rewrite.next_idle_chunk_at = self.now.moment + IDLE_CHECKPOINT_INTERVAL;
             if self.has_spare_capacity() {
                 rewrite.pending_checkpoint_bytes =
                     rewrite.pending_checkpoint_bytes.max(IDLE_CHECKPOINT_BYTES);

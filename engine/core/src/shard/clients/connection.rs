@@ -8,6 +8,7 @@ use piccolo_schema::time::Moment;
 use super::backpressure::WAITING_CLIENT_INPUT_BYTES_MAX;
 use super::backpressure::budget::{BudgetCharge, CHARGED_CLIENT_BYTES_MIN, ClientMemoryBudget};
 use super::backpressure::output_limiter::OutputLimiter;
+use super::held_output::HeldOutput;
 use super::lending::Loan;
 use super::session::{Pause, Session};
 use crate::shard::context::slowlog::LoggedCommand;
@@ -51,6 +52,8 @@ pub(crate) struct Connection {
     /// It waits in a blocking command. Kept here for the periodic checks, which then need not read
     /// the session of each of thousands of idle workers.
     pub(crate) is_blocked: bool,
+    /// Its output is [held](super::held_output).
+    pub(crate) awaits_wal_write: bool,
     /// To be closed once everything is sent.
     pub(crate) is_closing: bool,
     /// When the client was cut off for not reading, for a missed push or by protected mode, or
@@ -177,6 +180,7 @@ pub(crate) struct Connections {
     pub(crate) deferred_commands_due: VecDeque<ConnectionId>,
     /// Native connections with batched replies that are not written yet.
     pub(super) with_unwritten_native_replies: Vec<ConnectionId>,
+    pub(super) held_output: HeldOutput,
     /// The answers for the tasks in the connections' reply orders.
     pub(crate) task_queue: TaskQueue,
     /// The clients that use CLIENT TRACKING NOLOOP, and their latest writes.
@@ -197,6 +201,7 @@ impl Connections {
             long_reply_fetches_due: Vec::new(),
             deferred_commands_due: VecDeque::new(),
             with_unwritten_native_replies: Vec::new(),
+            held_output: HeldOutput::default(),
             task_queue: TaskQueue::default(),
             noloop: Noloop::default(),
             error_counts,
@@ -227,6 +232,7 @@ impl Connections {
             corked_since: None,
             is_in_ready_queue: false,
             is_blocked: false,
+            awaits_wal_write: false,
             is_closing: false,
             cut_off_at: None,
             eof_received: false,

@@ -80,7 +80,8 @@ pub(crate) fn run_fast_path(
             slots.read_at_follower(context, siblings, &call, &mut reply)
         } else {
             let sibling = slots.partition.sibling_shard_of(key_location.slot);
-            sibling.is_some_and(|at| run_at_sibling(siblings, at, context, &call, &mut reply))
+            sibling
+                .is_some_and(|at| run_at_sibling(siblings, at, (slots, context), &call, &mut reply))
         };
         if !is_executed {
             break;

@@ -69,7 +69,7 @@ impl Clients {
             loan.context = None;
         }
         if let Some((state, disk)) = slots.feed.disk.as_mut().zip(settings.disk.as_ref()) {
-            state.set_policy(disk.sync, settings.is_append_only);
+            state.set_policy(disk.sync);
         }
     }
 

@@ -109,7 +109,9 @@ fn expire_in_slot(
         return (0, 0);
     }
     let mut swept = (0, 0);
+    slots.feed.disk.iter_mut().for_each(|disk| disk.is_expiring = true);
     slots.mutate_and_replicate(env, slot_index, |keyspace| swept = keyspace.sweep(entries_max));
+    slots.feed.disk.iter_mut().for_each(|disk| disk.is_expiring = false);
     swept
 }
 

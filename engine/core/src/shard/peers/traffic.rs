@@ -67,7 +67,8 @@ impl Peers {
     }
 
     /// Sends a request after the link's batch, and shares its `body`. Returns false, and leaves the
-    /// request to the batch, unless the link is direct, connected and not stuck.
+    /// request to the batch, unless the link is direct, connected and not stuck, and nothing in the
+    /// batch awaits the turn's WAL write.
     #[cold]
     pub(crate) fn send_long_request(
         &mut self,
@@ -80,6 +81,7 @@ impl Peers {
         if !self.is_relayed(node)
             && let Some(end) = self.nodes.find_mut(node).map(|peer| peer.link_state(lane))
             && let Some(connection_id) = end.connection_id.filter(|_| end.is_open && !end.is_lazy)
+            && !end.batch.has_applied_acks()
             && let Some(link) = self.links.mark_dirty(connection_id)
             && !link.encode_batch_and_check_stuck(Some(&mut end.batch), context.now.moment)
         {
@@ -135,6 +137,16 @@ impl Peers {
     #[inline]
     pub(crate) fn has_pending_output(&self) -> bool {
         !self.links_with_chunks_due.is_empty()
+    }
+
+    /// Call if the kernel lacks changes that this turn has acknowledged to their leaders.
+    #[cold]
+    pub(crate) fn limit_acks_to_durable(&mut self) {
+        for peer_index in 0..self.nodes.len() {
+            for lane in LANES {
+                self.nodes[peer_index].link_state(lane).batch.limit_acks_to_durable();
+            }
+        }
     }
 
     /// Encodes each link's batch as frames, with the due chunks of long replies. Closes stuck

@@ -1,5 +1,6 @@
 //! Write acknowledgement: a reply is pending until the change it depends on is committed, and with
-//! `--sync always` durable. The same applies to a read that has seen such a write.
+//! `--sync always` durable. The kernel of a slot's only voter must have the change in any case. The
+//! same applies to a read that has seen such a write.
 //!
 //! Almost every write waits briefly, each in a different slot. So all slots of a shard share one
 //! slab, which stays in the CPU cache, and each slot stores only the ends of its own linked list.
@@ -27,8 +28,7 @@ pub(super) fn version_required_for_reply(
 ) -> Option<Version> {
     let is_uncommitted =
         !group.is_alone() && acks == Acks::Majority && group.committed() < group.last();
-    let is_unsynced =
-        disk.is_some_and(|disk| disk.wal.last_durable_version(group.slot()).is_some());
+    let is_unsynced = disk.is_some_and(|disk| disk.wal.last_stored_version(group.slot()).is_some());
     (is_uncommitted || is_unsynced).then(|| group.last())
 }
 
@@ -42,7 +42,7 @@ pub(super) fn acknowledgeable_version(
     disk: Option<&WalState>,
 ) -> Version {
     let leader = group.filter(|group| group.is_leader() && acks == Acks::Majority);
-    let synced = disk.and_then(|disk| disk.wal.last_durable_version(slot));
+    let synced = disk.and_then(|disk| disk.wal.last_stored_version(slot));
     leader.map_or(VERSION_MAX, Group::committed).min(synced.unwrap_or(VERSION_MAX))
 }
 

@@ -44,6 +44,7 @@ impl<O: Observer> Replicas<O> {
         let Context { hasher, command_settings, now, counters, .. } = &mut env.context;
         let (version, alone) = (group.next_version(), group.is_alone());
         let changes = (!alone || self.feed.has_consumers()).then_some(&mut self.scratch.changes);
+        let mut has_expired_keys = false;
         let dirty =
             table.modify_and_update_totals(&mut counters.entry_and_byte_totals, slot, |table| {
                 let mut keyspace = command_settings
@@ -53,18 +54,23 @@ impl<O: Observer> Replicas<O> {
                     .with_lookups(Some(&mut counters.key_hits_and_misses));
                 run(&mut keyspace);
                 counters.expired.add(&keyspace);
+                has_expired_keys = keyspace.has_deleted_expired();
                 self.lazy_free.tables.extend(keyspace.take_cleared());
                 keyspace.dirty()
+            });
+        let is_awaited = dirty
+            && self.feed.disk.as_ref().is_some_and(|disk| {
+                group.config().voters.len() == 1 && !disk.is_only_expiry(has_expired_keys)
             });
         if dirty && alone {
             counters.unreplicated_changes += u64::from(is_exported(&self.scratch.changes.records));
             group.advance_alone(version);
             self.record_pending_keys(&env.context, slot, version);
-            self.finish_unreplicated_change(slot_index, version);
+            self.finish_unreplicated_change(slot_index, version, is_awaited);
         } else if dirty {
             group.set_slot_bytes(table.bytes());
             self.record_pending_keys(&env.context, slot, version);
-            self.publish_recorded_change(slot_index, version);
+            self.publish_recorded_change(slot_index, version, is_awaited);
             self.replicate(env, slot_index);
         }
         let group = self.local_slots[slot_index].group.as_ref()?;
@@ -78,29 +84,38 @@ impl<O: Observer> Replicas<O> {
 
     /// Finishes a change in a slot without followers: only the change feed needs it.
     #[inline]
-    pub(super) fn finish_unreplicated_change(&mut self, slot_index: usize, version: Version) {
+    pub(super) fn finish_unreplicated_change(
+        &mut self,
+        slot_index: usize,
+        version: Version,
+        is_awaited: bool,
+    ) {
         if self.feed.has_consumers() {
-            self.publish_recorded_change(slot_index, version);
+            self.publish_recorded_change(slot_index, version, is_awaited);
             self.scratch.changes.clear();
             O::on_commit(self, slot_index);
         }
     }
 
     /// Passes the change in the scratch buffer to the feed; as the slot's whole state if it was too
-    /// long to record.
-    fn publish_recorded_change(&mut self, slot_index: usize, version: Version) {
+    /// long to record. If it `is_awaited`, replies wait until the kernel has it.
+    fn publish_recorded_change(&mut self, slot_index: usize, version: Version, is_awaited: bool) {
         let (slot, local_slot) = (self.slot_at(slot_index), &self.local_slots[slot_index]);
         let (changes, records) = (&self.scratch.changes, &self.scratch.changes.records);
         if changes.has_rename {
             self.feed.publish_rename(&mut self.observers, slot, version, records, local_slot);
-            return;
-        }
-        let delta = if changes.too_long {
-            Delta::Whole(local_slot.era(), &local_slot.table)
         } else {
-            Delta::Records(records)
-        };
-        self.feed.publish(&mut self.observers, &SlotChange { slot, version, delta }, local_slot);
+            let delta = if changes.too_long {
+                Delta::Whole(local_slot.era(), &local_slot.table)
+            } else {
+                Delta::Records(records)
+            };
+            let change = SlotChange { slot, version, delta };
+            self.feed.publish(&mut self.observers, &change, local_slot);
+        }
+        if is_awaited && let Some(disk) = &mut self.feed.disk {
+            disk.wal.await_write(slot, version);
+        }
     }
 
     /// Sends the recorded change to the followers, and clears it. After a change that was too long

@@ -72,7 +72,7 @@ impl<O: Observer> Replicas<O> {
         }
         let has_intents =
             |slot: &Slot| local_slot(*slot).locks().is_some_and(SlotLocks::has_intents);
-        let unsynced = feed.disk.iter().flat_map(|disk| disk.wal.unsynced_slots());
+        let unsynced = feed.disk.iter().flat_map(|disk| disk.wal.unstored_slots());
         let unsynced = unsynced.filter(|slot| !feed.allows_fast_path(*slot, false));
         for slot in locked_slots.iter().filter(has_intents).chain(unsynced) {
             readable.remove(slot);

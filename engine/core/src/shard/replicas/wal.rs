@@ -1,8 +1,9 @@
 //! The slots' side of the WAL. It supplies checkpoints, makes replies and follower acknowledgements
-//! wait for an fsync, and refuses writes during a disk fault.
+//! wait for a write or an fsync, and refuses writes during a disk fault.
 
 mod compression;
 pub(crate) mod disk_probes;
+mod early_replies;
 mod pending_keys;
 
 use std::collections::VecDeque;
@@ -14,7 +15,7 @@ use piccolo_ring::group::{DiskMode, Lane};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::slot_message::{Body, SlotMessage};
-use piccolo_schema::time::Now;
+use piccolo_schema::time::{Moment, Now};
 use piccolo_store::records::Record;
 use piccolo_store::{Tables, records};
 use piccolo_wal::inactive_replicas::InactiveReplicas;
@@ -39,6 +40,7 @@ use crate::stats::counters::SharedCounters;
 use crate::stats::disk::WalBufferGauges;
 use compression::CompressionSavings;
 use disk_probes::DiskProbes;
+use early_replies::EarlyReplies;
 use pending_keys::PendingKeys;
 
 /// The peak WAL backlog decays by 1/128 at each tick, so it halves in about four seconds.
@@ -57,6 +59,14 @@ pub(crate) struct WalState {
     commands_must_check_disk: bool,
     /// Keeps that flag set, so that the fast path needs no further test.
     is_read_only: bool,
+    /// The last turn has ended before the kernel had its blocks. Until it has, this disk counts
+    /// toward no commit without an fsync, and no reply is early.
+    pub(crate) is_write_slow: bool,
+    early_replies: EarlyReplies,
+    /// The changes being made only delete what has expired, which it also would after a restart.
+    pub(crate) is_expiring: bool,
+    /// Scratch buffer for the slots of changes that were just stored.
+    stored_slots: Vec<Slot>,
     /// Whether this shard is counted among those whose writes wait for the disk.
     is_delaying_writes: bool,
     /// Messages to other nodes, each sent once the block with its sequence number is durable.
@@ -80,6 +90,10 @@ impl WalState {
             inactive_replicas: InactiveReplicas::default(),
             commands_must_check_disk: true,
             is_read_only: false,
+            is_write_slow: false,
+            early_replies: EarlyReplies::default(),
+            is_expiring: false,
+            stored_slots: Vec::new(),
             is_delaying_writes: false,
             messages_awaiting_fsync: VecDeque::new(),
             is_logging_config: false,
@@ -92,9 +106,8 @@ impl WalState {
     }
 
     /// Takes effect with the next command, even in this turn.
-    pub(crate) fn set_policy(&mut self, policy: SyncPolicy, is_write_through: bool) {
+    pub(crate) fn set_policy(&mut self, policy: SyncPolicy) {
         self.wal.set_policy(policy);
-        self.wal.set_write_through(is_write_through);
         self.commands_must_check_disk |= policy == SyncPolicy::Always;
     }
 
@@ -107,7 +120,11 @@ impl WalState {
     #[inline]
     pub(super) fn mode_for(&self, slot: Slot) -> DiskMode {
         let wal = &self.wal;
-        if !wal.is_disk_keeping_up() || wal.is_disk_blocking_writes() || wal.is_unlogged(slot) {
+        if self.is_write_slow
+            || !wal.is_disk_keeping_up()
+            || wal.is_disk_blocking_writes()
+            || wal.is_unlogged(slot)
+        {
             DiskMode::Behind
         } else if wal.policy == SyncPolicy::Always || wal.requires_fsyncs() {
             DiskMode::Always
@@ -206,7 +223,7 @@ impl WalState {
     /// takes it for a durable position or a vote.
     pub(super) fn must_fsync_for_old_node(&self, message: &SlotMessage) -> bool {
         self.wal.stores_votes()
-            || matches!(message.body, Body::Ack { .. }) && self.is_unsynced(message.slot)
+            || matches!(message.body, Body::Ack { .. }) && self.is_unstored(message.slot)
     }
 
     /// Sends a message once the slot's current state is durable. If the disk is behind or the slot
@@ -236,22 +253,40 @@ impl WalState {
         }
     }
 
-    /// Whether the slot has changes that are not yet durable; only ever true with `--sync always`.
+    /// Whether the current change only deletes what has expired. Replies do not wait for such a
+    /// change, or a bad disk would soon make every slot unreadable.
     #[inline]
-    fn is_unsynced(&self, slot: Slot) -> bool {
-        self.wal.last_durable_version(slot).is_some()
+    pub(super) fn is_only_expiry(&self, has_expired_keys: bool) -> bool {
+        self.is_expiring
+            || has_expired_keys && self.wal.fault().is_some_and(|it| it != DiskFault::Full)
     }
 
-    /// Whether the state of the disk allows a command to take the fast path.
+    /// When the next turn is due. During replay, nothing is written.
+    #[inline]
+    pub(crate) fn deadline(&self) -> Moment {
+        if self.replay.is_some() { Moment::NEVER } else { self.wal.deadline() }
+    }
+
+    /// Whether the slot has changes whose replies wait for the WAL.
+    #[inline]
+    fn is_unstored(&self, slot: Slot) -> bool {
+        self.wal.last_stored_version(slot).is_some()
+    }
+
+    /// Whether the state of the disk allows a command to take the fast path, possibly with an
+    /// [early reply](early_replies).
     #[inline]
     pub(super) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
-        !self.commands_must_check_disk || self.is_synced_read(slot, writes)
+        if self.commands_must_check_disk {
+            return self.is_stored_read(slot, writes);
+        }
+        !writes && !self.is_unstored(slot) || self.early_replies.try_give()
     }
 
     /// Not inlined, or the compiler tests `writes` for every command.
     #[inline(never)]
-    fn is_synced_read(&self, slot: Slot, writes: bool) -> bool {
-        !writes && !self.is_unsynced(slot)
+    fn is_stored_read(&self, slot: Slot, writes: bool) -> bool {
+        !writes && !self.is_unstored(slot)
     }
 
     /// The disk fault for which a request is refused, if any. A read is refused too if it would
@@ -264,7 +299,7 @@ impl WalState {
         body: &[u8],
     ) -> Option<DiskFault> {
         self.wal.fault().filter(|fault| {
-            (*fault != DiskFault::Full || self.wal.is_unlogged(slot)) && self.is_unsynced(slot)
+            (*fault != DiskFault::Full || self.wal.is_unlogged(slot)) && self.is_unstored(slot)
                 || any_command(kind, body, |command| self.fault_refusing_command(command).is_some())
         })
     }
@@ -299,6 +334,7 @@ impl WalState {
         }
         self.commands_must_check_disk = waits
             || self.is_read_only
+            || self.is_write_slow
             || self.wal.policy == SyncPolicy::Always
             || self.wal.fault().is_some()
             || self.wal.has_unlogged_slots();
@@ -363,14 +399,38 @@ impl<O: Observer> Replicas<O> {
         disk.send_durable_messages(&mut env.peers);
         before_replies(&disk.wal, env);
         self.finish_replica_fsyncs(env, block_seq);
-        while let Some(slot) = self
-            .feed
-            .disk
-            .as_mut()
-            .and_then(|disk| disk.wal.unsynced_changes.pop_if_durable(block_seq))
-        {
-            self.send_committed_replies(env, self.slot_index(slot));
+        self.for_each_stored_change(|it, slot_index| it.send_committed_replies(env, slot_index));
+    }
+
+    /// Ends a turn after which the kernel has the blocks up to `block_seq`, and sends the replies
+    /// that waited for them. Returns whether there may have been any.
+    #[inline]
+    pub(crate) fn on_blocks_written(&mut self, env: &mut ShardEnv, block_seq: u64) -> bool {
+        let Some(disk) = &mut self.feed.disk else { return false };
+        disk.wal.on_written(block_seq);
+        disk.is_write_slow = disk.wal.awaited_block_seq().is_some();
+        disk.commands_must_check_disk |= disk.is_write_slow;
+        Path::SlowWalWrite.count_if(disk.is_write_slow);
+        self.for_each_stored_change(|it, slot_index| it.send_committed_replies(env, slot_index))
+    }
+
+    /// Passes the slot index of each change that the WAL has stored since the last call to `act`.
+    /// Returns whether there were any.
+    fn for_each_stored_change(&mut self, mut act: impl FnMut(&mut Self, usize)) -> bool {
+        let Some(disk) = self.feed.disk.as_mut().filter(|it| it.wal.has_unstored_changes()) else {
+            return false;
+        };
+        let mut slots = std::mem::take(&mut disk.stored_slots);
+        disk.wal.take_stored_changes(&mut slots);
+        let has_any = !slots.is_empty();
+        for slot in slots.drain(..) {
+            let slot_index = self.slot_index(slot);
+            act(self, slot_index);
         }
+        if let Some(disk) = &mut self.feed.disk {
+            disk.stored_slots = slots;
+        }
+        has_any
     }
 
     /// Checkpoints the slot at `slot_index` if it is unlogged and the disk is healthy, because its
@@ -431,6 +491,9 @@ impl<O: Observer> Replicas<O> {
             local_slots: &self.local_slots,
             inactive: &disk.inactive_replicas,
         };
+        if disk.early_replies.needs_own_block.take() {
+            disk.wal.seal();
+        }
         disk.wal.end_turn(context.now, &replicas);
         context.own_shared_counters().wal.publish_replica_bytes(
             context.counters.entry_and_byte_totals.bytes()
@@ -448,8 +511,9 @@ mod tests {
     use piccolo_wal::message::DiskStatus;
 
     use super::*;
+    use crate::shard::slots::siblings::NoSiblings;
     use crate::shard::testing::{connect, send_line, single_shard, wait};
-    use crate::shard::{Control, Shard};
+    use crate::shard::{ConnectionId, Control, Shard};
 
     /// A shard whose writes wait once a megabyte is not yet durable.
     fn shard(sync: SyncPolicy) -> Shard {
@@ -479,6 +543,54 @@ mod tests {
             [writer, reader].map(|client| send_line(&mut shard, client, "")),
             ["+OK\r\n", "$1\r\nv\r\n"]
         );
+    }
+
+    /// Sends a command in a turn whose block is not written, and returns the client's output.
+    fn send_unwritten(shard: &mut Shard, client: ConnectionId, line: &str) -> String {
+        shard.received(client, format!("{line}\r\n").as_bytes());
+        shard.turn_with_siblings(&mut NoSiblings);
+        shard.finish_turn(0);
+        let output = String::from_utf8_lossy(shard.output(client)).into_owned();
+        shard.sent(client, output.len());
+        output
+    }
+
+    /// A shard whose disk has written and fsynced every block so far, but no later one.
+    fn idle_shard() -> Shard {
+        let (mut shard, cluster) = (single_shard(NodeId(1), Now::default()), ClusterId(7));
+        let settings = DiskSettings { path: "d".into(), sync: SyncPolicy::EverySecond };
+        shard.enable_wal(&settings, cluster, 1 << 20);
+        shard.control(Control::Enter { cluster, create: true });
+        shard.turn();
+        let last = std::iter::from_fn(|| shard.take_block(false)).last().unwrap();
+        shard.on_disk_status(DiskStatus::synced_through(&last));
+        shard
+    }
+
+    #[test]
+    fn a_slow_write_delays_only_its_reply_and_its_readers() {
+        let mut shard = idle_shard();
+        let [writer, early, late, other] = [(); 4].map(|()| connect(&mut shard));
+        shard.received(writer, b"SET k v\r\n");
+        shard.received(early, b"GET k\r\n");
+        assert_eq!(send_unwritten(&mut shard, other, "GET other"), "$-1\r\n");
+        assert_eq!(send_unwritten(&mut shard, late, "GET k"), "");
+        assert_eq!([writer, early].map(|it| shard.output(it).len()), [0, 0]);
+        assert_eq!(
+            [writer, early, late].map(|client| send_line(&mut shard, client, "")),
+            ["+OK\r\n", "$1\r\nv\r\n", "$1\r\nv\r\n"]
+        );
+    }
+
+    #[test]
+    fn a_client_whose_write_cannot_reach_the_kernel_is_closed_without_a_reply() {
+        let mut shard = idle_shard();
+        let [writer, other] = [(); 2].map(|()| connect(&mut shard));
+        assert_eq!(send_unwritten(&mut shard, writer, "SET k v"), "");
+        shard.on_disk_status(DiskStatus { synced: 0, rewrites: 0, fault: Some(DiskFault::Failed) });
+        assert_eq!(send_unwritten(&mut shard, other, "GET other"), "$-1\r\n");
+        assert!(shard.clients.connections.get(writer).is_none());
+        assert!(send_unwritten(&mut shard, other, "GET k").starts_with("-MISCONF"));
     }
 
     #[test]

@@ -396,7 +396,7 @@ impl Slots {
     }
 
     /// Runs a script in a slot that allows the [fast path](crate::shard::replicas::fast_path) for
-    /// writes.
+    /// writes. Returns the version that its messages must wait for, if any.
     pub(crate) fn run_fast_path_script(
         &mut self,
         env: &mut ShardEnv,
@@ -405,15 +405,15 @@ impl Slots {
         args: &Args<'_>,
         limits: ScriptLimits,
         reply: &mut Reply<'_>,
-    ) {
+    ) -> Option<Version> {
         let awaited = self.replicas.mutate_and_replicate(env, slot_index, |keyspace| {
             self.scripts.run(text, args, limits, keyspace, reply);
             if !self.scripts.published.is_empty() {
                 self.marker_writer.mark(keyspace, self.scripts.published.messages());
             }
         });
-        debug_assert!(awaited.is_none(), "a fast-path script must not wait for replication");
         self.end_execution(&mut env.context);
+        awaited
     }
 
     /// Runs a script that declares no keys until it accesses one, and returns that key's slot. The

@@ -10,8 +10,8 @@ use piccolo_schema::ids::Slot;
 
 use super::Slots;
 use crate::shard::context::Context;
+use crate::shard::features::leader::Replicas;
 use crate::shard::replicas::fast_path::FastPathCommand;
-use crate::shard::replicas::wal::WalState;
 
 /// Access to the other shards of a node. A borrowed shard must be released after one command, since
 /// its own thread may be waiting for it.
@@ -20,7 +20,7 @@ pub trait Siblings {
     /// use. Releases the previously borrowed shard.
     fn take(&mut self, index: u16) -> Option<Sibling<'_>>;
 
-    /// Releases the borrowed shard.
+    /// Releases the borrowed shard, after passing its sealed WAL blocks to the writer.
     fn release(&mut self);
 }
 
@@ -59,7 +59,7 @@ impl Slots {
             return self.run_fast_path(context, slot_index as usize, context.now, call, reply);
         }
         let sibling = self.partition.sibling_shard_of(call.slot);
-        sibling.is_some_and(|at| run_at_sibling(siblings, at, context, call, reply))
+        sibling.is_some_and(|at| run_at_sibling(siblings, at, (self, context), call, reply))
     }
 
     /// Prefetches the keys that siblings serve, in each sibling that can be borrowed: first the
@@ -104,7 +104,7 @@ impl Slots {
 pub(crate) fn run_at_sibling(
     siblings: &mut dyn Siblings,
     sibling_index: u16,
-    requester: &Context,
+    (requester_slots, requester): (&Slots, &Context),
     call: &FastPathCommand<'_>,
     reply: &mut Reply<'_>,
 ) -> bool {
@@ -116,24 +116,22 @@ pub(crate) fn run_at_sibling(
         // Either shard may have read the clock more recently.
         let now =
             if context.now.moment > requester.now.moment { context.now } else { requester.now };
-        // A change must not sit in the WAL buffer for as long as its shard sleeps.
-        let is_logged = |disk: &WalState| disk.wal.is_seal_scheduled() || !call.command.is_write();
-        // Nor must an answer to a standing request, or to a poll that waits.
+        // An answer to a standing request or a poll must not wait for as long as its shard sleeps.
         let wakes = call.command.is_write()
             && (slots.observers.has_standing_requests_for(call.slot)
                 || slots.observers.history.as_ref().is_some_and(|history| history.is_awaited()));
+        let slot_index = slots.slot_index(call.slot);
+        let mut run = |replicas: &mut Replicas, context: &mut Context| {
+            replicas.run_fast_path(context, slot_index, now, call, reply)
+        };
         // An idle sibling has not checked the lease of a cache since the command arrived.
         let ran = led
             && !requester.lacks_cache_lease()
             && !wakes
-            && slots.feed.disk.as_deref().is_none_or(is_logged)
-            && slots.replicas.run_fast_path(
-                context,
-                slots.replicas.slot_index(call.slot),
-                now,
-                call,
-                reply,
-            );
+            && match &requester_slots.feed.disk {
+                Some(disk) => slots.replicas.run_for_sibling(context, disk, run),
+                None => run(&mut slots.replicas, context),
+            };
         // The client may ask for the key count next, and the sibling may not run a turn for a
         // while. Even a read may have deleted an expired key.
         context.own_shared_counters().publish_keyspace_counters(&context.counters);

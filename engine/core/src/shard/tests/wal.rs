@@ -204,7 +204,7 @@ impl Follower {
         for _ in 0..2000 {
             self.tick();
             let wal = &self.shard.slots.feed.disk.as_ref().unwrap().wal;
-            let is_idle = !wal.is_seal_scheduled() && !self.writer.is_rewriting();
+            let is_idle = !wal.has_items() && !self.writer.is_rewriting();
             if is_idle && !wal.has_unlogged_slots() && wal.unsynced_bytes() == 0 {
                 return;
             }

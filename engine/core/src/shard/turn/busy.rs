@@ -82,11 +82,10 @@ impl BusyResponder {
     pub fn serves(&self, client: ConnectionId) -> bool {
         self.shard.clients.connections.get(client).is_some_and(|connection| {
             let (inbox, session) = (&connection.inbox, &connection.session);
-            let awaits_wal = self.context.settings.is_append_only && connection.awaits_replies();
             !inbox.is_taken()
                 && !inbox.has_long_command()
                 && inbox.unread().first() != PREFACE.first()
-                && !awaits_wal
+                && !connection.awaits_wal_write
                 && session.is_self_contained()
         })
     }

@@ -245,10 +245,14 @@ fn forget_wait(call: &mut BlockingCall, wait: u64) {
 /// Executes a take, unless it must be forwarded.
 fn take_here(call: &BlockingCall, run: usize, wait: u64) -> Option<ReplyResult> {
     let answer = with_shard(|shard| {
-        call.with_args_of_run(run, |args, blocking| {
+        shard.slots.allow_early_replies();
+        let answer = call.with_args_of_run(run, |args, blocking| {
             let take = &local_take(call.command, *args, blocking, call.resp3);
             take_on_fast_path(shard, call.runs[run].slot, call.database, take, wait)
-        })
+        });
+        let (client, _) = shard.connections.task_queue.running;
+        shard.connections.hold_if_replied_early(shard.slots, client);
+        answer
     });
     answer.map(|answer| Cause::Command.result(answer))
 }

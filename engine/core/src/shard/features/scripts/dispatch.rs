@@ -96,10 +96,10 @@ impl Clients {
             oom_error: None,
         };
         env.context.sample_command(database, call.command, &call.args);
-        let (mut held_reply, mut must_restart) = (None, false);
+        let (mut held_reply, mut must_restart, mut awaited) = (None, false, None);
         self.connections.lend_and_reply(env, call.connection_id, |env, reply| {
             let start = reply.written();
-            slots.run_fast_path_script(env, slot_index, text, &call.args, terms, reply);
+            awaited = slots.run_fast_path_script(env, slot_index, text, &call.args, terms, reply);
             must_restart = slots.scripts.must_restart();
             let is_held = must_restart || !slots.scripts.published.is_empty();
             held_reply = is_held.then(|| reply.split_off(start));
@@ -114,7 +114,7 @@ impl Clients {
             let (client, state) = (call.connection_id, ReplyState::Waiting);
             let reply_seq = self.connections.reserve_reply(&mut env.context, client, state, None);
             let target = ReplyTarget::Client(client, reply_seq);
-            slots.publish_before_reply(env, slot_index, None, target, reply);
+            slots.publish_before_reply(env, slot_index, awaited, target, reply);
         }
         Some(())
     }

@@ -129,7 +129,7 @@ pub(crate) fn release_to_watchers(replicas: &mut Replicas, slot_index: usize) {
         (&mut replicas.observers.history, &local_slot.group, local_slot.position())
     {
         let synced =
-            replicas.feed.disk.as_ref().and_then(|disk| disk.wal.last_durable_version(slot));
+            replicas.feed.disk.as_ref().and_then(|disk| disk.wal.last_stored_version(slot));
         let committed = group.committed().min(synced.unwrap_or(held.last));
         history.release_committed_steps(slot, held, committed, local_slot);
     }

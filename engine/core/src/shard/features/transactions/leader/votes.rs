@@ -68,6 +68,8 @@ enum FsyncState {
     ToRequest,
     /// For the block with this sequence number.
     Requested(u64),
+    /// It suffices that the kernel has the block with this sequence number.
+    AwaitsWrite(u64),
 }
 
 /// The answers to steps that wait for a commit or an fsync.
@@ -107,7 +109,12 @@ impl Participant<'_> {
             Some(SyncPolicy::EverySecond) if must_sync && needs_own_fsync() => {
                 FsyncState::ToRequest
             }
-            _ => FsyncState::NotNeeded,
+            _ => match replicas.feed.disk.as_ref().map(|disk| &disk.wal) {
+                Some(wal) if wal.last_stored_version(slot).is_some() => {
+                    FsyncState::AwaitsWrite(wal.last_nonempty_block_seq())
+                }
+                _ => FsyncState::NotNeeded,
+            },
         };
 
         // A later leader may replace the change, so only a commit in this term counts.
@@ -203,7 +210,10 @@ fn try_to_send(replicas: &mut Replicas, env: &mut ShardEnv, vote: &mut PendingVo
         match vote.sync {
             FsyncState::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),
             FsyncState::ToRequest => vote.sync = FsyncState::Requested(wal.request_sync()),
-            FsyncState::Requested(_) | FsyncState::NotNeeded => {}
+            FsyncState::AwaitsWrite(block_seq) if wal.has_written(block_seq) => {
+                vote.sync = FsyncState::NotNeeded;
+            }
+            FsyncState::Requested(_) | FsyncState::AwaitsWrite(_) | FsyncState::NotNeeded => {}
         }
         if matches!(vote.sync, FsyncState::Requested(block_seq) if wal.has_synced(block_seq)) {
             vote.sync = FsyncState::NotNeeded;
