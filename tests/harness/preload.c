@@ -1,4 +1,4 @@
-// For LD_PRELOAD: delays, blocks or fails a node's fsyncs, and shifts its system clock.
+// For LD_PRELOAD: delays, blocks or fails a node's fsyncs, blocks its writes, and shifts its clock.
 // preload.py changes the settings while the node runs, and reads the counters.
 
 #define _GNU_SOURCE
@@ -25,7 +25,7 @@ struct control {
 // The contents of CONTROLS_PATH, as in preload.py.
 static struct {
     struct control fsync_millis_min, fsync_hangs, fsync_fails, clock_ahead_seconds;
-    struct control save_hangs_at_fsync;
+    struct control save_hangs_at_fsync, write_hangs;
 } *controls;
 
 static int64_t apply(struct control *control) {
@@ -61,6 +61,12 @@ static int sync_file(long number, int descriptor) {
 int fsync(int descriptor) { return sync_file(SYS_fsync, descriptor); }
 
 int fdatasync(int descriptor) { return sync_file(SYS_fdatasync, descriptor); }
+
+// The WAL is written with this call.
+ssize_t pwrite64(int descriptor, const void *bytes, size_t count, off64_t offset) {
+    while (apply(&controls->write_hangs)) usleep(HANG_POLL_MICROS);
+    return syscall(SYS_pwrite64, descriptor, bytes, count, offset);
+}
 
 static int read_clock(clockid_t clock, struct timespec *reading) {
     if (clock_gettime(clock, reading)) return -errno;

@@ -1,4 +1,4 @@
-"""Builds and controls preload.c, which disturbs the fsyncs and the clock of a running node."""
+"""Builds and controls preload.c, which disturbs the disk and the clock of a running node."""
 
 import ctypes
 import functools
@@ -19,12 +19,12 @@ class Preload:
     """`prefix` wraps a command. With `clock_of`, it may wrap only that program."""
 
     def __init__(self, library: Path, clock_of: Path | None = None) -> None:
-        path, layout = library.with_suffix(".controls"), Control * 5
+        path, layout = library.with_suffix(".controls"), Control * 6
         path.write_bytes(bytes(layout()))
         with path.open("r+b") as file:
             controls: list[Control] = list(layout.from_buffer(mmap.mmap(file.fileno(), 0)))
         self.fsync_millis_min, self.fsync_hangs, self.fsync_fails = controls[:3]
-        self.clock_ahead_seconds, self.save_hangs_at_fsync = controls[3:]
+        self.clock_ahead_seconds, self.save_hangs_at_fsync, self.write_hangs = controls[3:]
         offset = _clock_pointer_offset(clock_of) if clock_of else 0
         flags = ["-shared", "-fPIC", f'-DCONTROLS_PATH="{path}"']
         flags.append(f"-DCLOCK_POINTER_OFFSET={offset}")
