@@ -25,7 +25,8 @@ interface Problem {
 
 interface Overview {
   health: Verdict;
-  summary: Summary;
+  /** Release 0.7.0 does not report it. */
+  summary?: Summary;
   members: MemberStatus[];
   slots: SlotRangeStatus[];
   slots_served: number;

@@ -19,7 +19,7 @@ const MEMBER_EVENT =
  * @returns {Survey}
  */
 function surveyOf({ cluster, overview, ring, activity, slowlog }, before, at) {
-  const { health, summary, slots: present, slots_served: served } = overview;
+  const { health, summary = summaryOf(health), slots: present, slots_served: served } = overview;
   const next = ring.ranges.map((range) => ({ ...range, leader: range.owners[0] }));
   const members = overview.members.filter(({ state }) => state !== "left")
     .map((member) => memberOf(member, cluster, next));
@@ -33,6 +33,12 @@ function surveyOf({ cluster, overview, ring, activity, slowlog }, before, at) {
   return {
     cluster, health, summary, members, served, keys, ring, present, next, events, activity, slowlog,
   };
+}
+
+/** @type {(health: Verdict) => Summary} */
+function summaryOf({ state, findings }) {
+  const details = findings.map(({ text }) => text);
+  return { headline: state === "OK" ? "every key is served" : details.shift() ?? "", details };
 }
 
 /** @type {(member: Member) => boolean} */
