@@ -1,9 +1,9 @@
 //! Makes sure that a crash does not lose the messages of a committed change silently.
 //!
 //! A change whose transaction or script publishes also stores a *message marker* with the channels,
-//! in its slot's system database. So a replica with the change has the marker too. The marker is deleted
-//! in the background once the messages are delivered. If it stays, the slot's leader reports a
-//! [loss](super::losses).
+//! in its slot's system database. So a replica with the change has the marker too. The marker is
+//! deleted in the background once the messages are delivered. If it stays, the slot's leader
+//! reports a [loss](super::losses).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
