@@ -107,7 +107,7 @@ fn shares_with_any(owners: &[&[NodeId]], nodes: &[NodeId], count: usize) -> bool
         let mut with_node = owners.iter().copied().filter(|it| it.contains(node)).peekable();
         with_node.peek().is_some()
             && (count == 1
-                || shares_with_any(&Vec::from_iter(with_node), &nodes[index + 1..], count - 1))
+                || shares_with_any(&with_node.collect::<Vec<_>>(), &nodes[index + 1..], count - 1))
     };
     count == 0 || nodes.iter().enumerate().all(shares)
 }

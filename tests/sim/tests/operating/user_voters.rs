@@ -102,8 +102,10 @@ fn a_stopped_zone_can_return_after_another_zone_has_failed() {
         let world = &mut cluster(2 * seed, "abcabc", 6);
         stop(world, &[0, 3]);
         world.run(3 * SECOND);
-        [1, 4].into_iter().for_each(|host| world.kill(host));
-        [0, 3].into_iter().for_each(|host| join(world, host));
+        for (failed, stopped) in [(1, 0), (4, 3)] {
+            world.kill(failed);
+            join(world, stopped);
+        }
         world.run(5 * SECOND);
         assert_serves(world, 2);
     });

@@ -17,7 +17,8 @@ fn placement(zones: &str, replicas: usize, has_teams: bool) -> Placement {
         weight: if zone.is_uppercase() { 20 } else { 1 },
     };
     let nodes: Vec<_> = zones.chars().enumerate().map(candidate).collect();
-    let (workers, zones) = (Workers::new(), BTreeSet::from_iter(nodes.iter().map(|it| &it.zone)));
+    let (workers, zones) =
+        (Workers::new(), nodes.iter().map(|it| &it.zone).collect::<BTreeSet<_>>());
     let rules = TeamRules::new(&nodes, replicas, zones.len(), &workers);
     let teams = rules.assign(&Vec::from_iter(&nodes), &[], &Teams::new());
     Placement::with_teams(&nodes, replicas, &workers, &if has_teams { teams } else { Teams::new() })
@@ -64,7 +65,8 @@ fn the_voters_keep_a_majority_after_each_failure_that_all_slots_survive() {
             let do_slots_serve =
                 all_owners.iter().all(|it| has_majority(&mut it.iter().map(|id| id.0 as u32 - 1)));
             assert!(
-                !do_slots_serve || has_majority(&mut voters.chars().flat_map(|it| it.to_digit(10))),
+                !do_slots_serve
+                    || has_majority(&mut voters.chars().filter_map(|it| it.to_digit(10))),
                 "{zones}, {replicas} replicas: voters {voters}, running {running:b}"
             );
         }
