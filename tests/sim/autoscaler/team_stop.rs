@@ -48,7 +48,9 @@ impl Group {
             self.world.set_migration_rate(SLOW_STEPS_PER_SECOND);
         }
         if ending == Ending::Leave {
-            team.iter().for_each(|host| self.world.leave(*host));
+            for host in &team {
+                self.world.leave(*host);
+            }
             self.run_up_to(DRAIN_TIME / 2);
         }
         for host in self.still_running(&team) {

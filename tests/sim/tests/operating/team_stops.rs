@@ -11,7 +11,7 @@ const OTHERS: [usize; 3] = [3, 4, 5];
 
 /// Two teams, of which the fuller one uses `percent` of its memory. Odd seeds have disks.
 fn two_teams(seed: u64, percent: usize) -> FullCluster {
-    let zones = if seed / 2 % 2 == 0 { [""; 6] } else { ["a", "b", "c", "a", "b", "c"] };
+    let zones = if seed % 4 < 2 { [""; 6] } else { ["a", "b", "c", "a", "b", "c"] };
     // The nodes of these seeds form teams.
     let mut cluster = FullCluster::new(4 * seed + 2, &zones, 6, Policy::Refuse, seed % 2 == 1);
     let teams = cluster.world.instance(0).node.target().placement.teams();
@@ -48,7 +48,7 @@ fn assert_served_without_loss(world: &mut World) {
 }
 
 fn fullest_percent(cluster: &FullCluster) -> usize {
-    OTHERS.iter().map(|host| cluster.percent_used(*host)).max().unwrap()
+    OTHERS.iter().map(|host| cluster.percent_used(*host)).max().unwrap_or(0)
 }
 
 #[test]
@@ -57,7 +57,9 @@ fn only_the_first_new_replica_exceeds_the_memory_limit() {
     for_seeds("only_the_first_new_replica_exceeds_the_memory_limit", 0..8, |seed| {
         let (percent, percent_max) = if seed < 4 { (65, 99) } else { (80, 120) };
         let mut cluster = two_teams(seed, percent);
-        TEAM.iter().for_each(|host| cluster.world.terminate(*host));
+        for host in TEAM {
+            cluster.world.terminate(host);
+        }
         cluster.world.drain(&TEAM);
         assert_served_without_loss(&mut cluster.world);
         assert!(fullest_percent(&cluster) <= percent_max, "{} %", fullest_percent(&cluster));
@@ -70,9 +72,13 @@ fn one_new_replica_serves_its_slot_when_the_stopping_team_is_killed() {
     for_seeds("one_new_replica_serves_its_slot_when_the_stopping_team_is_killed", 0..4, |seed| {
         let world = &mut two_teams(seed, 30).world;
         let slots = slow_down(world);
-        TEAM.iter().for_each(|host| world.terminate(*host));
+        for host in TEAM {
+            world.terminate(host);
+        }
         await_first_replicas(world, &slots);
-        TEAM.iter().for_each(|host| world.kill(*host));
+        for host in TEAM {
+            world.kill(host);
+        }
         assert_served_without_loss(world);
         world.overwrite_all(OTHERS[0]);
         assert_eq!(world.history.errors, []);
@@ -86,7 +92,9 @@ fn a_leaving_team_gives_each_slot_one_replica_first_and_keeps_three_voters() {
     for_seeds(name, 0..4, |seed| {
         let mut cluster = two_teams(seed, 30);
         let slots = slow_down(&mut cluster.world);
-        TEAM.iter().for_each(|host| cluster.world.leave(*host));
+        for host in TEAM {
+            cluster.world.leave(host);
+        }
         await_first_replicas(&mut cluster.world, &slots);
         assert_eq!(cluster.short_slots(), []);
         cluster.world.run_until("the team has left", 60 * SECOND, |it| it.running() == OTHERS);
@@ -100,11 +108,15 @@ fn a_leaving_team_gives_each_slot_one_replica_first_and_keeps_three_voters() {
 fn a_leaving_team_waits_for_room_until_it_is_stopped() {
     for_seeds("a_leaving_team_waits_for_room_until_it_is_stopped", 0..4, |seed| {
         let mut cluster = two_teams(seed, 80);
-        TEAM.iter().for_each(|host| cluster.world.leave(*host));
+        for host in TEAM {
+            cluster.world.leave(host);
+        }
         cluster.world.run(15 * SECOND);
         assert!(fullest_percent(&cluster) <= 90);
         assert_eq!(cluster.short_slots(), []);
-        TEAM.iter().for_each(|host| cluster.world.terminate(*host));
+        for host in TEAM {
+            cluster.world.terminate(host);
+        }
         cluster.world.drain(&TEAM);
         assert_served_without_loss(&mut cluster.world);
         assert!(fullest_percent(&cluster) <= 120, "{} %", fullest_percent(&cluster));
@@ -117,7 +129,9 @@ fn a_node_without_a_disk_reports_the_slots_that_it_takes_with_it() {
     for_seeds("a_node_without_a_disk_reports_the_slots_that_it_takes_with_it", SEEDS, |seed| {
         let world = &mut two_teams(seed, 10).world;
         slow_down(world);
-        TEAM.iter().for_each(|host| world.terminate(*host));
+        for host in TEAM {
+            world.terminate(host);
+        }
         world.run(SECOND);
         assert_eq!(TEAM.map(|host| world.expire_drain(host) > 0), [seed == 0; 3]);
     });

@@ -231,7 +231,9 @@ fn retired_nodes_return_to_their_former_teams() {
         let before = teams(world);
         let away = if seed < 2 { [3, 0] } else { [0, 3] };
         assert_ne!(before["node-0"], before["node-3"]);
-        away.iter().for_each(|host| world.terminate(*host));
+        for host in away {
+            world.terminate(host);
+        }
         world.drain(&away);
         world.run_until("both are retired", LONG, |world| {
             away.iter().all(|host| world.has_logged(1, &format!("node-{host} is retired")))
