@@ -30,8 +30,10 @@ impl World {
 
     /// Creates the user `app`. From then on, a node serves only with a lease on the user table.
     pub fn add_user(&mut self) {
-        let reply = self.call("ACL SETUSER app on >secret ~* &* +@all");
-        assert!(matches!(reply, Value::Status(_)), "{reply:?}\n{}", self.describe());
+        let client = self.open_pipeline(0, &["ACL SETUSER app on >secret ~* &* +@all".into()]);
+        self.finish_script(client);
+        let replies = self.close_pipeline(client);
+        assert!(matches!(replies[..], [Value::Status(_)]), "{replies:?}\n{}", self.describe());
     }
 
     /// Stops a process gracefully for a restart, as SIGTERM does.
