@@ -75,14 +75,8 @@ impl Observer for Observers {
         }
     }
 
-    fn on_followed_system_change(
-        &mut self,
-        slot: Slot,
-        version: Version,
-        is_empty: bool,
-        now: Moment,
-    ) {
-        self.publications.markers.on_followed_change(slot, (!is_empty).then_some((version, now)));
+    fn on_followed_system_change(&mut self, change: &SlotChange<'_>, now: Moment) {
+        self.publications.markers.on_followed_change(change, now);
     }
 
     #[inline]

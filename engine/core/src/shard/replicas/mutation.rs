@@ -191,10 +191,9 @@ impl<O: Observer> Replicas<O> {
             }
         }
         if local_slot.table.database() == Database::SYSTEM {
-            let is_empty = local_slot.table.selected.is_empty();
-            let now = env.context.now.moment;
-            self.observers.on_followed_system_change(slot, version, is_empty, now);
-            if is_empty {
+            let change = SlotChange { slot, version, delta: Delta::Records(records) };
+            self.observers.on_followed_system_change(&change, env.context.now.moment);
+            if local_slot.table.selected.is_empty() {
                 // Each expiry sweep would otherwise follow two pointers to the slot's only table.
                 let database = local_slot.table.first_database_from(0).unwrap_or_default();
                 local_slot.table.select(database);

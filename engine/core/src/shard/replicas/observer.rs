@@ -28,15 +28,8 @@ pub(crate) trait Observer: Default {
     /// A change was applied to `local_slot`. It may not be committed yet.
     fn on_change(&mut self, change: &SlotChange<'_>, local_slot: &LocalSlot);
 
-    /// A follower has applied a change that ends in the system database, which now `is_empty` or
-    /// not.
-    fn on_followed_system_change(
-        &mut self,
-        slot: Slot,
-        version: Version,
-        is_empty: bool,
-        now: Moment,
-    );
+    /// A follower has applied a change that ends in the system database.
+    fn on_followed_system_change(&mut self, change: &SlotChange<'_>, now: Moment);
 
     /// More of a slot's changes may be committed or durable. All have passed through the feed.
     fn on_commit(replicas: &mut Replicas<Self>, slot_index: usize);

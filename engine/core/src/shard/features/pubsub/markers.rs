@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_command::pubsub::Message;
-use piccolo_ring::group::Group;
+use piccolo_resp::value;
 use piccolo_schema::database::Database;
 use piccolo_schema::features::RELEASE_0_8;
 use piccolo_schema::ids::{NodeId, Slot, Version};
@@ -18,6 +18,7 @@ use piccolo_schema::shard_message::channel_name::ChannelName;
 use piccolo_schema::time::Moment;
 use piccolo_store::Tables;
 use piccolo_store::keyspace::Keyspace;
+use piccolo_store::records::{self, Record};
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -27,6 +28,7 @@ use crate::shard::protocol::loss::Loss;
 use crate::shard::protocol::slot_request::is_error;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::protocol::{SlotRequest, encode_command};
+use crate::shard::replicas::change_feed::{Delta, SlotChange};
 use crate::shard::replicas::system_keys::for_each_system_entry;
 use crate::shard::runtime::call;
 use crate::shard::runtime::io::ShardIo;
@@ -37,10 +39,9 @@ const KEY_PREFIX: &[u8] = b"messages:";
 /// The most markers that one request deletes.
 const KEYS_PER_DELETION_MAX: usize = 1024;
 
-/// How long a leader waits for a marker's deletion. A transaction keeps its locks equally long.
+/// How long a shard waits for a marker's deletion. A transaction keeps its locks equally long.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for a new leader, if the sender is gone. A sender that has stopped on request has sent
-/// its deletions before.
+/// The same if the sender is gone. If it has stopped on request, its deletions are on their way.
 const GONE_SENDER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A marker's key: [`KEY_PREFIX`], the node that sends the messages, and a unique suffix.
@@ -61,16 +62,6 @@ impl MarkerKey {
     pub(crate) fn store(&self, keyspace: &mut Keyspace<'_>, channels: Vec<ChannelName>) {
         let notice = ShardMessage::MissedMessages { channels, age: Duration::ZERO }.encode();
         in_system_database(keyspace, |it| it.put(it.key(&self.0), &notice, None));
-    }
-
-    /// `None` if the marker is deleted.
-    fn channels(&self, tables: &Tables, context: &Context) -> Option<Vec<ChannelName>> {
-        let (_, table) = tables.iter().find(|(database, _)| *database == Database::SYSTEM)?;
-        let entry = table.get(context.hasher.hash(&self.0), &self.0)?;
-        Some(match ShardMessage::decode(entry.value) {
-            Some(ShardMessage::MissedMessages { channels, .. }) => channels,
-            _ => Loss::all_channels(),
-        })
     }
 }
 
@@ -104,14 +95,13 @@ impl MarkerWriter {
     }
 }
 
-/// A marker in a slot that this shard leads, whose messages this shard is not sending.
+/// A marker whose messages this shard is not sending. The shard keeps waiting when the slot gets
+/// another leader, which may know less about the time of the change.
 #[derive(Debug)]
 struct Awaited {
     since: Moment,
     /// A client that subscribes later can only read the data after the marker's change.
     changed_at: Moment,
-    /// An earlier leader has stored it.
-    is_inherited: bool,
 }
 
 /// The markers for which a shard is responsible.
@@ -122,19 +112,22 @@ pub(crate) struct Markers {
     pub(super) overdue: Vec<(Slot, MarkerKey)>,
     /// Those to delete at the next tick, at whichever node leads their slot by then.
     obsolete: BTreeMap<Slot, Vec<MarkerKey>>,
-    /// For each followed slot that may have markers: the last change that may have stored one, and
-    /// when it arrived.
+    /// For each followed slot: the last change that has stored a marker, and when it arrived.
     last_arrivals: BTreeMap<Slot, (Version, Moment)>,
 }
 
 impl Markers {
-    /// `arrival` is `None` if the slot has no markers now.
+    /// Notes when a follower gets a marker.
     #[inline(never)]
-    pub(crate) fn on_followed_change(&mut self, slot: Slot, arrival: Option<(Version, Moment)>) {
-        match arrival {
-            Some(arrival) => self.last_arrivals.insert(slot, arrival),
-            None => self.last_arrivals.remove(&slot),
-        };
+    pub(crate) fn on_followed_change(&mut self, change: &SlotChange<'_>, now: Moment) {
+        let Delta::Records(mut rest) = change.delta else { return };
+        while let Ok(Some((database, record))) = records::take_next(&mut rest) {
+            if database == Database::SYSTEM
+                && matches!(record, Record::Put(entry) if entry.key.starts_with(KEY_PREFIX))
+            {
+                self.last_arrivals.insert(change.slot, (change.version, now));
+            }
+        }
     }
 
     /// This shard begins to send the messages of a marker. [`Self::end_sending`] must follow.
@@ -152,16 +145,21 @@ impl Markers {
         if are_delivered {
             self.delete_later(context, slot, key);
         } else {
-            self.await_deletion(context, slot, key);
+            let now = context.now.moment;
+            self.await_deletion(context, (slot, key), now);
         }
         count_finished(context, 1);
     }
 
     /// Reports the marker's loss, unless it is deleted in time.
-    pub(crate) fn await_deletion(&mut self, context: &mut Context, slot: Slot, key: MarkerKey) {
+    pub(crate) fn await_deletion(
+        &mut self,
+        context: &mut Context,
+        marker: (Slot, MarkerKey),
+        changed_at: Moment,
+    ) {
         context.uses_messaging = true;
-        let since = context.now.moment;
-        self.awaited.insert((slot, key), Awaited { since, changed_at: since, is_inherited: false });
+        self.awaited.entry(marker).or_insert(Awaited { since: context.now.moment, changed_at });
     }
 
     /// The coordinator of an attempt has delivered its messages.
@@ -187,19 +185,20 @@ pub(crate) fn are_markers_in_use(context: &Context) -> bool {
 
 /// For a new leader. After a planned transfer, the former leader soon deletes its markers.
 pub(crate) fn inherit_markers(replicas: &mut Replicas, context: &mut Context, slot_index: usize) {
-    let (slot, since) = (replicas.slot_at(slot_index), context.now.moment);
-    let Markers { awaited, last_arrivals, .. } = &mut replicas.observers.publications.markers;
-    // Under a read permit, another follower can serve the old data after a change has arrived here.
-    let arrival = last_arrivals.remove(&slot).filter(|_| !context.settings.has_local_reads());
+    let (slot, mut found) = (replicas.slot_at(slot_index), Vec::new());
     for_each_system_entry(&replicas.local_slots[slot_index].table, &context.hasher, |entry| {
         if entry.key.starts_with(KEY_PREFIX) {
-            let (key, arrival) =
-                (MarkerKey(entry.key.into()), arrival.filter(|it| entry.version <= it.0));
-            let changed_at = arrival.map_or(since, |(_, at)| at);
-            awaited.insert((slot, key), Awaited { since, changed_at, is_inherited: true });
+            found.push((MarkerKey(entry.key.into()), entry.version));
         }
     });
-    context.uses_messaging |= !awaited.is_empty();
+    let markers = &mut replicas.observers.publications.markers;
+    // Under a read permit, another follower can serve the old data after a change has arrived here.
+    let arrival =
+        markers.last_arrivals.remove(&slot).filter(|_| !context.settings.has_local_reads());
+    for (key, version) in found {
+        let changed_at = arrival.filter(|it| version <= it.0).map_or(context.now.moment, |it| it.1);
+        markers.await_deletion(context, (slot, key), changed_at);
+    }
 }
 
 /// Whether a replica stores any marker.
@@ -211,42 +210,46 @@ pub(crate) fn has_markers(tables: &Tables, context: &Context) -> bool {
 
 /// Reports the losses of the markers that have stayed too long, and deletes the obsolete ones.
 pub(crate) fn tick_markers(io: &mut ShardIo<'_>) {
-    report_overdue(io.slots, io.env);
-    let obsolete = std::mem::take(&mut io.slots.observers.publications.markers.obsolete);
+    let Markers { awaited, obsolete, .. } = &mut io.slots.observers.publications.markers;
+    let overdue: Vec<_> =
+        awaited.extract_if(.., |key, it| is_overdue(io.env, &key.1, it)).collect();
+    let obsolete = std::mem::take(obsolete);
+    for ((slot, key), awaited) in overdue {
+        io.tasks().spawn(move || report_if_stored(slot, key, awaited));
+    }
     if !obsolete.is_empty() {
         io.tasks().spawn(move || delete(obsolete));
     }
-}
-
-fn report_overdue(replicas: &mut Replicas, env: &mut ShardEnv) {
-    let mut awaited = std::mem::take(&mut replicas.observers.publications.markers.awaited);
-    awaited.retain(|(slot, key), it| {
-        let slot_index = replicas.slot_index(*slot);
-        if !replicas.group(*slot).is_some_and(Group::is_leader) {
-            return false;
-        }
-        // A leader that is cut off could not tell anyone, and its successor has the marker too.
-        if !is_overdue(env, key, it) || !replicas.may_serve(&env.context, slot_index) {
-            return true;
-        }
-        if let Some(channels) = key.channels(&replicas.local_slots[slot_index].table, &env.context)
-        {
-            Path::OverdueMarker.count();
-            let publications = &mut replicas.observers.publications;
-            publications.report_lost_messages(&mut env.context, Loss::new(channels, it.changed_at));
-            publications.markers.overdue.push((*slot, key.clone()));
-        }
-        false
-    });
-    replicas.observers.publications.markers.awaited = awaited;
 }
 
 fn is_overdue(env: &ShardEnv, key: &MarkerKey, awaited: &Awaited) -> bool {
     let is_gone =
         |node| node != env.context.me && (!env.peers.contains(node) || env.peers.is_cut_off(node));
     let age = env.context.now.moment.since(awaited.since);
-    age >= DELETION_TIMEOUT
-        || awaited.is_inherited && age >= GONE_SENDER_TIMEOUT && key.sender().is_none_or(is_gone)
+    age >= DELETION_TIMEOUT || age >= GONE_SENDER_TIMEOUT && key.sender().is_none_or(is_gone)
+}
+
+/// Reads a marker at the slot's present leader. A node that is cut off thus reports nothing: its
+/// notices would fail, and then close all subscribers.
+async fn report_if_stored(slot: Slot, key: MarkerKey, awaited: Awaited) {
+    let read = encode_command(&[b"GET", &key.0]);
+    let answer = call::slot(SlotRequest::command(slot, Database::SYSTEM, false, read.into())).await;
+    with_shard(|shard| {
+        let publications = &mut shard.slots.observers.publications;
+        let Some(reply) = answer.ok().filter(|reply| !is_error(reply)) else {
+            publications.markers.awaited.insert((slot, key), awaited);
+            return;
+        };
+        let channels = match value::bulk(&reply).map(ShardMessage::decode) {
+            None => return,
+            Some(Some(ShardMessage::MissedMessages { channels, .. })) => channels,
+            Some(_) => Loss::all_channels(),
+        };
+        Path::OverdueMarker.count();
+        let loss = Loss::new(channels, awaited.changed_at);
+        publications.report_lost_messages(&mut shard.env.context, loss);
+        publications.markers.overdue.push((slot, key));
+    });
 }
 
 /// Deletes markers with ordinary requests, which follow a slot to its next leader. The next tick

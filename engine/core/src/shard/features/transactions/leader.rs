@@ -405,9 +405,9 @@ impl Participant<'_> {
         let mut holders = Locks::of(&self.replicas.local_slots[self.slot_index])?.holders.iter();
         let messages = holders.find(|holder| holder.id == id)?.messages.as_ref()?;
         let channels = are_markers_in_use(&self.env.context).then(|| messages.channels())?;
-        let key = MarkerKey::of_attempt(id);
+        let (key, changed_at) = (MarkerKey::of_attempt(id), messages.at);
         let markers = &mut self.replicas.observers.publications.markers;
-        markers.await_deletion(&mut self.env.context, self.slot, key.clone());
+        markers.await_deletion(&mut self.env.context, (self.slot, key.clone()), changed_at);
         Some((key, channels))
     }
 
