@@ -34,7 +34,9 @@ fn cluster_of(releases: &[u64], keeps: Persistence) -> World {
     start_all(&mut world, releases.len());
     world.settle(LONG);
     for key in 0..KEYS {
-        call_until(&mut world, 0, &format!("SET k{key} {key}"), |it| it.text() == Some("OK"));
+        call_until(&mut world, 0, &format!("SET k{key} {key}"), |it| {
+            matches!(it, Value::Status(_))
+        });
     }
     world
 }

@@ -17,7 +17,7 @@ const COMMANDS: &str = "XADD s * f 1; XADD s * f 2; XTRIM s MAXLEN 0; \
     BLPOP j k l m n o p q 0.01; LMPOP 8 j k l m n o p q LEFT; DBSIZE; KEYS hot; \
     EVAL redis.call('INCR','hot')redis.call('INCR',KEYS[1]) 2 a# hot; \
     EVAL redis.call('INCR','hot')redis.call('DBSIZE') 2 b# hot; \
-    JSON.SET j $ [1000000,2000000,3000000]; JSON.NUMINCRBY j $[1] #; BF.ADD f #; \
+    JSON.SET d $ [1000000,2000000,3000000]; JSON.NUMINCRBY d $[1] #; BF.ADD f #; \
     ZADD z 1 a 2 b 3 c 4 d; ZREMRANGEBYRANK z 0 2; MULTI; BF.ADD f x#; INCR hot; EXEC";
 
 #[test]
