@@ -20,9 +20,10 @@ impl Group {
     }
 
     /// Appends a config with these members and replicates it like any other change. It may differ
-    /// by one server only, and the previous config must be committed, unless this one reverts it.
-    /// The config takes effect at once, and new members are marked as needing a snapshot. A leader
-    /// left as the only voter may have to abandon its uncommitted writes.
+    /// by one server only, and the previous config must be committed, unless this one reverts it
+    /// or that one has changed only learners. The config takes effect at once, and new members are
+    /// marked as needing a snapshot. A leader left as the only voter may have to abandon its
+    /// uncommitted writes.
     pub(super) fn change_config(
         &mut self,
         voters: Vec<NodeId>,
@@ -113,7 +114,12 @@ impl Group {
         if !lacks_majority(voters) {
             return false;
         }
-        let (voters, learners) = if self.config_committed() {
+        // A pending change of learners affects no majority. After a reverted change, however, other
+        // replicas may still have a third voter.
+        let has_committed_voters = self.config_committed()
+            || (leader_state.previous_config.as_ref())
+                .is_some_and(|it| it.version + 1 == self.config.version && it.voters == *voters);
+        let (voters, learners) = if has_committed_voters {
             if voters.len() != 2 {
                 return false;
             }

@@ -121,6 +121,16 @@ fn a_change_lost_on_a_link_that_stays_open_is_sent_again_though_others_follow() 
     world.check();
 }
 
+#[test]
+fn a_leader_of_two_continues_alone_while_a_new_learner_is_not_committed() {
+    let mut world = World::new(0);
+    world.add_voter();
+    let (leader, out) = (world.group(0), &mut Vec::new());
+    leader.take_step(Step::Learn(id(2)), out);
+    assert!(leader.continue_without(&|node| node == id(1), out));
+    assert!(leader.config_committed() && leader.config().voters == [id(0)]);
+}
+
 /// An incomplete snapshot must be freed, or its memory would leak.
 #[test]
 fn a_staged_snapshot_is_dropped_when_the_term_ends() {
