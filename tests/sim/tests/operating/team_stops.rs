@@ -87,6 +87,18 @@ fn one_new_replica_serves_its_slot_when_the_stopping_team_is_killed() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn the_third_node_of_a_team_serves_although_no_substitute_has_room() {
+    for_seeds("the_third_node_of_a_team_serves_although_no_substitute_has_room", SEEDS, |seed| {
+        let world = &mut two_teams(seed, 85).world;
+        world.terminate(0);
+        world.terminate(1);
+        world.drain(&[0, 1]);
+        assert_served_without_loss(world);
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_leaving_team_gives_each_slot_one_replica_first_and_keeps_three_voters() {
     let name = "a_leaving_team_gives_each_slot_one_replica_first_and_keeps_three_voters";
     for_seeds(name, 0..4, |seed| {

@@ -56,6 +56,11 @@ impl Admissions {
         self.refused_slots_by_node.get(&node).is_some_and(|slots| slots.contains(slot))
     }
 
+    /// Whether any node has no room for a slot.
+    pub(super) fn is_refused(&self, slot: Slot) -> bool {
+        self.refused_slots_by_node.values().any(|slots| slots.contains(slot))
+    }
+
     /// Forgets a grant, which covers only one snapshot.
     pub(crate) fn on_snapshot_opened(&mut self, slot: Slot, node: NodeId) {
         self.requests.remove(&(slot, node));

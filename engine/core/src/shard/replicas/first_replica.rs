@@ -38,7 +38,14 @@ impl<O: Observer> Replicas<O> {
         let mut staying = voters.iter().copied().filter(|it| stays(&env.context, *it));
         let Some(survivor) = staying.next() else { return Some(FirstReplica::Missing) };
         let is_only_new_replica = staying.next().is_none() && learners.is_empty();
-        if !is_only_new_replica || voters.len() == 1 || target.placement.owners(slot).len() < 2 {
+        // With a single owner, the other voters keep their votes for their return. But they must
+        // not take the majority with them because no substitute has room.
+        let replaces_others = || {
+            target.placement.owners(slot).len() > 1
+                || self.admissions.is_refused(slot)
+                    && self.target_replica_nodes(env, slot).len() == 1
+        };
+        if !is_only_new_replica || voters.len() == 1 || !replaces_others() {
             return None;
         }
         let (presence, replicas) =
