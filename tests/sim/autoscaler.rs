@@ -124,13 +124,13 @@ impl Setup {
             persistence,
             sync: [SyncPolicy::Always, SyncPolicy::EverySecond][pick(&[0, 0, 1])],
             size,
-            down_grace: SECOND * pick(&[1, 2, 2, 4]) as u32,
-            // Larger clusters cost more for each step.
-            steps: if size == 6 { 4 } else { pick(&[5, 6, 7]) },
-            first_user_step: (seed % 4 < 2).then_some(pick(&[0, 0, 0, 3])),
+            // A large cluster costs more for each second and each step.
+            down_grace: SECOND * pick(if size == 6 { &[1, 2] } else { &[1, 2, 2, 4] }) as u32,
+            steps: if size == 6 { 3 } else { pick(&[5, 6, 7]) },
+            first_user_step: (seed % 4 < 2).then_some(pick(&[0, 0, 0, 2])),
             has_settings: pick(&[0, 1, 1]) == 1,
             first_team_step: has_teams.then_some(seed as usize / 2 % 3),
-            team_stop_step: stops_team.then_some(pick(&[2, 3])),
+            team_stop_step: stops_team.then_some(if size == 6 { 2 } else { pick(&[2, 3]) }),
             has_zones: size >= 3 && pick(&[0, 0, 1]) == 1,
             is_nearly_full,
             usual_departure: Departure::ALL[pick(&[0, 0, 1, 2, 4, 4])],

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use piccolo_core::shard::MigrationBudget;
+use piccolo_core::shard::{MigrationBudget, SlotProbe};
 use piccolo_schema::ids::Slot;
 
 use super::SECOND;
@@ -95,11 +95,9 @@ impl Group {
     fn drain(&mut self, team: &[usize], is_short: bool) -> Progress {
         let until = self.world.time.now + DRAIN_TIME;
         self.wait_for("drain", Duration::ZERO, |it| {
-            let is_handed_over =
-                |slot| it.world.server_of(slot).is_some_and(|host| !team.contains(&host));
             let has_ended = it.world.time.now >= until
                 || it.still_running(team).is_empty()
-                || is_short && Slot::all().all(is_handed_over);
+                || is_short && Slot::all().all(|slot| it.is_handed_over(slot, team));
             (!has_ended).then(String::new)
         })?;
         // A node counts its replicas once per tick.
@@ -110,6 +108,17 @@ impl Group {
         }
         self.wait_for("exit", Duration::ZERO, |it| {
             it.still_running(team).first().map(|host| format!("host {host}"))
+        })
+    }
+
+    /// Whether another node leads a slot, and needs no vote of the team.
+    fn is_handed_over(&self, slot: Slot, team: &[usize]) -> bool {
+        let others = self.members.iter().filter(|it| !team.contains(it));
+        let others = others.flat_map(|it| &self.world.hosts[*it].instance);
+        let leader = others.clone().filter_map(|it| it.probe(slot)).find(|it| it.serves);
+        leader.is_some_and(|SlotProbe { config, .. }| {
+            let voters = others.filter(|it| config.has_voter(it.node.me()));
+            config.voters.len() == 2 || voters.count() >= config.majority()
         })
     }
 
