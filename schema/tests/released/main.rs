@@ -3,7 +3,7 @@
 //!
 //! Recordings are never regenerated. For a later release, add recordings under that release's name:
 //! `PICCOLO_RECORD=1 cargo test -p piccolo-schema --test released` prints them. `structure.txt`
-//! only gains lines, and has those of all releases up to 0.6.0.
+//! only gains lines, and has those of all releases up to 0.7.0.
 
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
