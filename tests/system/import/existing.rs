@@ -106,7 +106,7 @@ fn a_write_whose_reply_is_lost_does_not_conflict_with_itself() {
     for key in KEYS {
         let (mut observer, is_lost) = (target.connect(), Arc::new(AtomicBool::new(false)));
         let was_lost = is_lost.clone();
-        let proxy = proxy(target.client, move || {
+        let proxy = proxy(target.client, move |_| {
             observer.call(&["EXISTS", key]) == Reply::Integer(1) && !is_lost.swap(true, SeqCst)
         });
         let other = if key == "string" { "set" } else { "string" };
@@ -127,9 +127,11 @@ fn a_key_that_a_client_creates_after_the_check_stays() {
     let (source, target) = (node(&[]), node(&[]));
     let set = ["PICCOLO.SETWITHMETA", "k", "old", "text/plain"];
     assert_eq!(source.connect().call(&set), Reply::ok());
-    let mut client = target.connect();
-    let proxy = proxy(target.client, move || {
-        if client.call(&["INFO", "commandstats"]).text().contains("cmdstat_exists") {
+    let (mut client, mut replies) = (target.connect(), Vec::new());
+    let proxy = proxy(target.client, move |bytes| {
+        replies.extend_from_slice(bytes);
+        // The replies to UNWATCH, WATCH and EXISTS.
+        if replies.ends_with(b"+OK\r\n+OK\r\n:0\r\n") {
             client.call(&["SET", "k", "new", "NX"]);
         }
         false
@@ -140,9 +142,9 @@ fn a_key_that_a_client_creates_after_the_check_stays() {
     assert_eq!(target.connect().call(&["GET", "k"]).text(), "new");
 }
 
-/// Forwards one connection after another to `target`. It calls `closes` before it passes on a
-/// reply, and closes the connection instead if that returns true.
-fn proxy(target: SocketAddr, mut closes: impl FnMut() -> bool + Send + 'static) -> SocketAddr {
+/// Forwards one connection after another to `target`. It calls `closes` before it passes on
+/// the bytes of replies, and closes the connection instead if that returns true.
+fn proxy(target: SocketAddr, mut closes: impl FnMut(&[u8]) -> bool + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
@@ -155,7 +157,7 @@ fn proxy(target: SocketAddr, mut closes: impl FnMut() -> bool + Send + 'static) 
             });
             let mut buffer = vec![0; 1 << 16];
             while let Ok(bytes @ 1..) = server.read(&mut buffer)
-                && !closes()
+                && !closes(&buffer[..bytes])
                 && client.write_all(&buffer[..bytes]).is_ok()
             {}
             drop(client.shutdown(Shutdown::Both));
