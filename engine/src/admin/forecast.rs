@@ -34,7 +34,7 @@ pub(super) struct Forecast<'a> {
     is_only_rebalancing: bool,
     /// The names of the absent members that nothing waits for.
     former_members: BTreeSet<&'a String>,
-    /// The voters of the user table in the order of their names, as indexes into `nodes` if they run.
+    /// The voters on users in the order of their names, as indexes into `nodes` if they run.
     user_voters: Vec<Option<usize>>,
 }
 
