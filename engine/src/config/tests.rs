@@ -259,8 +259,9 @@ fn invalid_directory_settings_are_refused_with_the_reason() {
     assert!(refusal("--create --data-dir a --members-dir b").starts_with("--members-dir: "));
     let release = piccolo_schema::release::Release::ALL.last().unwrap();
     for flag in ["--members-dir m".to_owned(), format!("--compatible-with {release}")] {
-        let error = refusal(&format!("--create --sync always {flag}"));
-        assert!(error.starts_with("--sync: this node keeps no keys"), "{error}");
+        let given = matches(&format!("--create --sync always {flag}"));
+        let loaded = ServeConfig::load(ServeArguments::from_arg_matches(&given).unwrap(), CORES);
+        assert_eq!(loaded.unwrap_err(), ConfigError::SyncWithoutDataDir);
     }
     let file = TempFile::with_text("data-dir", "join = 'a:1'\ndata-dir = '~/d'\n");
     assert!(refusal(&format!("--config {}", file.0.display())).starts_with("--data-dir: "));
