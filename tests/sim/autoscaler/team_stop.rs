@@ -94,6 +94,13 @@ impl Group {
     /// Runs until the team has exited. No node may take the last replica of a slot with it.
     fn drain(&mut self, team: &[usize], is_short: bool) -> Progress {
         let until = self.world.time.now + DRAIN_TIME;
+        let slow_at = if is_short { self.world.time.now } else { until - DRAIN_TIME / 2 };
+        self.wait_for("drain", Duration::ZERO, |it| {
+            (it.world.time.now < slow_at && !it.still_running(team).is_empty()).then(String::new)
+        })?;
+        for host in self.still_running(team) {
+            self.world.instance(host).node.on_slow_drain();
+        }
         self.wait_for("drain", Duration::ZERO, |it| {
             let has_ended = it.world.time.now >= until
                 || it.still_running(team).is_empty()

@@ -40,7 +40,7 @@ pub(super) struct DepartureState {
     /// The machine ends soon, so migrations must not yield to clients.
     pub(super) is_urgent: bool,
     /// The drain may time out, so the pops must be finished without waiting for it.
-    is_drain_slow: bool,
+    pub(super) is_drain_slow: bool,
     /// Since when the node has held no slots.
     drained_since: Option<Moment>,
     /// When the shards were told to pause the blocking commands that pop.

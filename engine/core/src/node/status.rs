@@ -130,7 +130,7 @@ impl Node {
         report.hot_slots = self.state.reports.own_report.hot_slots;
         report.home = self.state.reports.own_report.home;
         report.rebalancing_pace = self.state.reports.own_report.rebalancing_pace;
-        report.is_stopping = self.leave.must_exit || self.leave.is_urgent;
+        report.is_stopping = self.leave.is_drain_slow || self.leave.is_urgent;
         report.worker = self.state.reports.own_report.worker;
         report.vetoes_workers = self.state.reports.own_report.vetoes_workers;
         report.ready = self.not_ready_because().is_none();

@@ -232,6 +232,8 @@ impl Node {
         let is_old =
             |member: &&Member| member.state.is_live() && member.features & COLLECTIONS == 0;
         let old = self.state.gossip.members().filter(is_old).map(|member| member.id).collect();
+        let short_of_time =
+            self.state.node_reports().filter(|(node, report)| report.is_stopping && is_live(*node));
         let stops = |it: &&Member| it.has_stopped() || self.state.is_stopping(it);
         let stopping = self.state.expected_members().filter(stops).map(|it| it.id).collect();
         Members {
@@ -241,6 +243,7 @@ impl Node {
             gone,
             over,
             stopping,
+            short_of_time: short_of_time.map(|(node, _)| node).collect(),
             full,
             least_room,
             majority,

@@ -70,10 +70,13 @@ fn only_the_first_new_replica_exceeds_the_memory_limit() {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn one_new_replica_serves_its_slot_when_the_stopping_team_is_killed() {
     for_seeds("one_new_replica_serves_its_slot_when_the_stopping_team_is_killed", 0..4, |seed| {
-        let world = &mut two_teams(seed, 30).world;
+        let world = &mut two_teams(seed, 10).world;
         let slots = slow_down(world);
         for host in TEAM {
             world.terminate(host);
+            if seed % 2 == 1 {
+                world.instance(host).node.on_slow_drain();
+            }
         }
         await_first_replicas(world, &slots);
         for host in TEAM {
@@ -83,6 +86,53 @@ fn one_new_replica_serves_its_slot_when_the_stopping_team_is_killed() {
         world.overwrite_all(OTHERS[0]);
         assert_eq!(world.history.errors, []);
     });
+}
+
+/// The other nodes may stop too, and then any majority of the voters must suffice for a restart.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_stopping_team_with_disks_keeps_three_voters_until_time_is_short() {
+    let mut cluster = two_teams(1, 30);
+    let slots = slow_down(&mut cluster.world);
+    for host in TEAM {
+        cluster.world.terminate(host);
+    }
+    await_first_replicas(&mut cluster.world, &slots);
+    assert_eq!(cluster.short_slots(), []);
+    for host in TEAM {
+        cluster.world.instance(host).node.on_slow_drain();
+    }
+    cluster.world.run(3 * SECOND);
+    for host in TEAM {
+        cluster.world.kill(host);
+    }
+    assert_served_without_loss(&mut cluster.world);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_stopping_team_keeps_on_its_disks_the_slots_that_lack_replicas() {
+    for is_leaving in [false, true] {
+        let mut cluster = two_teams(1, 80);
+        let world = &mut cluster.world;
+        slow_down(world);
+        for host in TEAM {
+            if is_leaving {
+                world.leave(host);
+            }
+            world.terminate(host);
+        }
+        let (mut kept, until) = ([0; 3], world.time.now + 25 * SECOND);
+        while world.time.now < until {
+            world.run(SECOND / 10);
+            for host in world.running().into_iter().filter(|it| TEAM.contains(it)) {
+                kept[host] = world.instance(host).node.departure().unwrap().slots_left as usize;
+            }
+        }
+        world.drain(&TEAM);
+        let short = cluster.short_slots().len();
+        assert!(short > 0 && kept.iter().all(|it| *it >= short), "{kept:?} of {short} slots");
+    }
 }
 
 #[test]

@@ -61,6 +61,8 @@ pub struct Members {
     pub over: BTreeSet<NodeId>,
     /// Members that exit soon even if they still hold replicas, or that have stopped.
     pub stopping: BTreeSet<NodeId>,
+    /// Those of them that have used half of their drain, stop during a leave, or leave urgently.
+    pub short_of_time: BTreeSet<NodeId>,
     /// Nodes that are above their memory limit, or were and have not yet freed enough. The value is
     /// their usage in percent of the limit.
     pub full: BTreeMap<NodeId, u32>,

@@ -40,19 +40,23 @@ impl<O: Observer> Replicas<O> {
         let is_only_new_replica = staying.next().is_none() && learners.is_empty();
         // With a single owner, the other voters keep their votes for their return. But they must
         // not take the majority with them because no substitute has room.
-        let replaces_others = || {
-            target.placement.owners(slot).len() > 1
-                || self.admissions.is_refused(slot)
-                    && self.target_replica_nodes(env, slot).len() == 1
-        };
+        let lacks_room =
+            || self.admissions.is_refused(slot) && self.target_replica_nodes(env, slot).len() == 1;
+        let replaces_others = || target.placement.owners(slot).len() > 1 || lacks_room();
         if !is_only_new_replica || voters.len() == 1 || !replaces_others() {
             return None;
         }
         let (presence, replicas) =
             (|node| env.node_availability(node), target.placement.replicas());
         let mut others = voters.iter().copied().filter(|it| *it != survivor);
-        // A leave has no time limit, so its slots stay able to survive a crash of the survivor.
-        let voters_max = if others.clone().all(|it| members.is_stopping(it)) {
+        // Two voters survive no crash of their leader, and after an outage both must start. A leave
+        // has no time limit and a disk keeps its keys, so neither takes that risk without need.
+        let is_needed = || {
+            self.feed.disk.is_none()
+                || voters.iter().any(|it| members.short_of_time.contains(it))
+                || lacks_room()
+        };
+        let voters_max = if others.clone().all(|it| members.is_stopping(it)) && is_needed() {
             VOTERS_WHILE_STOPPING
         } else if voters.len() <= replicas {
             return None;

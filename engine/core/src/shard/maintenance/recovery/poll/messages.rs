@@ -42,8 +42,13 @@ pub(super) fn confirm_unneeded_when_durable(
     number: u32,
 ) {
     let owners = env.context.target.placement.owners(slot).len();
-    // No node may have room for the remaining replicas.
-    let target_count = owners.min(slots.target_replica_nodes(env, slot).len());
+    // No node may have room for the remaining replicas. A stopping node does not wait for room, and
+    // may have given up its vote for that reason, so its disk must keep the replica.
+    let target_count = if env.context.members.is_stopping(requester) {
+        owners
+    } else {
+        owners.min(slots.target_replica_nodes(env, slot).len())
+    };
     let has_enough_replicas = slots.group(slot).is_some_and(|group| {
         let replicas = group.config().voters.len() - usize::from(group.placeholder().is_some());
         group.config().has(requester) || replicas >= target_count
