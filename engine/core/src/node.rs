@@ -162,8 +162,7 @@ pub struct Node {
     /// The value of `--expect`, which gossip forgets when it resumes a roster.
     expected_nodes: u16,
     service: service::Service,
-    /// When this joining node gives up, because an old member is absent.
-    old_member_refusal_at: Option<Moment>,
+    join_refusal: old_members::JoinRefusal,
     /// Since when no member has been serving, though this node is in a cluster.
     no_serving_member_since: Option<Moment>,
     /// The members on the hash ring, and how long they have been changing.
@@ -240,7 +239,7 @@ impl Node {
             pace_meter: rebalancing_pace::PaceMeter::default(),
             warning_state: Warnings::new(now),
             awaits_bootstrap_nodes: false,
-            old_member_refusal_at: None,
+            join_refusal: old_members::JoinRefusal::default(),
             no_serving_member_since: None,
             ring: RingTracker::new(now),
             needs_view_refresh: true,
@@ -471,6 +470,11 @@ impl Node {
         }
     }
 
+    /// Lets a simulated node act as release 0.7.0, which accepts members of every release.
+    pub fn accept_old_members(&mut self) {
+        self.state.gossip.refuse_old_members(false);
+    }
+
     fn on_gossip_event(&mut self, now: Moment, event: Event) {
         match event {
             Event::Entered { cluster, created } => self.on_cluster_entered(now, cluster, created),
@@ -584,7 +588,7 @@ impl Node {
             let level = if has_died { NodeAction::Warn } else { NodeAction::Say };
             self.outputs.push(level(text));
         }
-        self.warn_if_old(member, was);
+        old_members::warn_of_arrival(&self.state, &mut self.outputs, member, was);
         self.pacing.is_view_stale = true;
         self.needs_view_refresh |= !self.state.is_in_large_cluster() || member.id == self.me();
     }

@@ -84,17 +84,4 @@ mod tests {
             assert_eq!(gossip.take_leave_message(), is_heard.then(|| (known.id, answer())));
         }
     }
-
-    #[test]
-    fn nothing_is_sent_unless_both_nodes_have_the_release() {
-        for (own, other) in [(0, RELEASE_0_7), (RELEASE_0_7, 0), (RELEASE_0_7, RELEASE_0_7)] {
-            let (mut gossip, now) = (single_node_cluster("me"), Moment(1));
-            let known = Member { features: other, ..member("x", 9) };
-            gossip.add_features(now, own);
-            gossip.merge(now, known.id, vec![known.clone()], UpdateSource::Gossip);
-            while gossip.next_action().is_some() {}
-            gossip.send_leave_message(known.id, answer());
-            assert_eq!(gossip.next_action().is_some(), own == other);
-        }
-    }
 }

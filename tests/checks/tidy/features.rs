@@ -153,7 +153,7 @@ fn each_new_shard_message_needs_a_later_feature() {
 fn a_node_can_stay_compatible_with_the_latest_release() {
     let stages = fs::read_to_string(root().join("tests/stages.sh")).unwrap();
     let list = stages.split("readonly RELEASES=").nth(1).unwrap().split(')').next().unwrap();
-    let latest = list.rsplit([' ', ':']).nth(1).unwrap();
+    let latest = list.rsplit([' ', ':', '(']).nth(1).unwrap();
     let (major, minor) = latest.parse::<Release>().unwrap().version;
     assert_ne!(UNRELEASED_BIT, format!("RELEASE_{major}_{minor}"), "that bit is released");
 }

@@ -72,7 +72,7 @@ impl Node {
                 self.members().filter(|it| it.state.is_live() && !has(it.features, RELEASE_0_6));
             status.ignoring_read_only = old.map(|it| it.name.clone()).collect();
         }
-        status.ignoring_teams = self.live_old_members();
+        status.ignoring_teams = super::old_members::live_names(&self.state);
         status
     }
 

@@ -9,45 +9,55 @@ use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
 
 use super::retirement::is_absent;
-use super::{Node, NodeAction, NodeState, Stop};
+use super::{NodeAction, NodeState, Outputs, Stop};
 
 /// How long a joining node waits for the settings, which may show that the member is retired.
 const RETIREMENTS_WAIT: Duration = Duration::from_secs(5);
 
-impl Node {
-    /// Lets a simulated node act as release 0.7.0, which accepts members of every release.
-    pub fn accept_old_members(&mut self) {
-        self.state.gossip.refuse_old_members(false);
-    }
+/// When a joining node gives up, because an old member is absent.
+#[derive(Debug, Default)]
+pub(super) struct JoinRefusal(Option<Moment>);
 
-    /// The names of the live members whose links this node refuses.
-    pub(super) fn live_old_members(&self) -> Vec<String> {
-        let old = self.members().filter(|it| it.state.is_live() && is_refused(&self.state, it));
-        old.map(|it| it.name.clone()).collect()
-    }
-
-    pub(super) fn warn_if_old(&mut self, member: &Member, was: Option<State>) {
-        let has_arrived = member.state.is_live() && !was.is_some_and(State::is_live);
-        if has_arrived && is_refused(&self.state, member) {
-            self.outputs.push(NodeAction::Warn(format!(
-                "{} runs a release before 0.7.0, so this node refuses its links: stop it, or \
-                 restart it with 0.7.0 or later and without --compatible-with",
-                member.name
-            )));
-        }
-    }
-
+impl JoinRefusal {
     /// Whether this joining node must not serve yet. Stops it if that lasts.
-    pub(super) fn is_held_by_old_member(&mut self, now: Moment) -> bool {
-        let Some(name) = obeyed_absent_member(&self.state).map(|it| it.name.clone()) else {
-            self.old_member_refusal_at = None;
+    pub(super) fn holds_back(
+        &mut self,
+        state: &NodeState,
+        outputs: &mut Outputs,
+        now: Moment,
+    ) -> bool {
+        let Some(member) = obeyed_absent_member(state) else {
+            self.0 = None;
             return false;
         };
-        if now >= *self.old_member_refusal_at.get_or_insert(now + RETIREMENTS_WAIT) {
-            self.old_member_refusal_at = Some(Moment::NEVER);
-            self.outputs.push(NodeAction::Stop(Stop::Fatal(Fatal::AbsentOldMember { name })));
+        if now >= *self.0.get_or_insert(now + RETIREMENTS_WAIT) {
+            self.0 = Some(Moment::NEVER);
+            let fatal = Fatal::AbsentOldMember { name: member.name.clone() };
+            outputs.push(NodeAction::Stop(Stop::Fatal(fatal)));
         }
         true
+    }
+}
+
+/// The names of the live members whose links this node refuses.
+pub(super) fn live_names(state: &NodeState) -> Vec<String> {
+    let old = state.members().filter(|it| it.state.is_live() && is_refused(state, it));
+    old.map(|it| it.name.clone()).collect()
+}
+
+pub(super) fn warn_of_arrival(
+    state: &NodeState,
+    outputs: &mut Outputs,
+    member: &Member,
+    was: Option<State>,
+) {
+    let has_arrived = member.state.is_live() && !was.is_some_and(State::is_live);
+    if has_arrived && is_refused(state, member) {
+        outputs.push(NodeAction::Warn(format!(
+            "{} runs a release before 0.7.0, so this node refuses its links: stop it, or restart \
+             it with 0.7.0 or later and without --compatible-with",
+            member.name
+        )));
     }
 }
 

@@ -172,7 +172,9 @@ impl Node {
         let inside = self.state.gossip.cluster().is_some() && !self.state.is_leaving;
         if inside && self.state.gossip.me().said == State::Joining {
             let knows_all = observed.unrouted == 0;
-            if (knows_all || self.is_bootstrap_node_lost(now)) && !self.is_held_by_old_member(now) {
+            if (knows_all || self.is_bootstrap_node_lost(now))
+                && !self.join_refusal.holds_back(&self.state, &mut self.outputs, now)
+            {
                 self.state.gossip.ready(now);
                 self.drain_gossip_actions(now);
             }
