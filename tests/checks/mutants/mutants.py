@@ -283,6 +283,9 @@ DURABILITY = [
     Mutant("reply before the leader's fsync", SHARD + "replicas/acknowledgement.rs",
            "(is_uncommitted || is_unsynced)", "(is_uncommitted || is_unsynced && false)",
            unit("core", "with_sync_always_no_client_sees")),
+    Mutant("send an early reply before its WAL write", SHARD + "clients/held_output.rs",
+           "!disk.wal.has_written(block_seq)", "!disk.wal.has_written(block_seq) && false",
+           unit("core", "a_slow_write_delays_only_its_reply")),
 ]
 
 ORDERING = [
@@ -1115,7 +1118,7 @@ CACHE_STATE = [
     Mutant("expired locks lose messages silently", SHARD + "features/transactions/leader.rs",
            "holder.messages = Some(Loss::new(channels, now).into());", "_ = channels;",
            unit("core", "locks_that_time_out_before_a_message")),
-    Mutant("a new leader ignores message markers", SHARD + "features/pubsub/markers.rs",
+    Mutant("a new leader ignores markers", SHARD + "features/pubsub/leader/markers.rs",
            "if entry.key.starts_with(KEY_PREFIX) {", "if entry.key.is_empty() {",
            operating("committed_messages::a_crash_between")),
     Mutant("a commit across slots stores no marker", SHARD + "features/transactions/leader.rs",

@@ -8,7 +8,7 @@ use piccolo_store::Entry;
 
 use crate::shard::clients::Clients;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::pubsub::markers::has_markers;
+use crate::shard::features::pubsub::leader::markers::has_markers;
 use crate::shard::features::transactions::leader::stored::load_locks;
 use crate::shard::maintenance::Maintenance;
 use crate::shard::replicas::local_slot::LocalSlot;

@@ -25,7 +25,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::backup::leader::{Backups, holds_commits, tick_backups};
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::messaging::leader::ClientsRequest;
-use crate::shard::features::pubsub::markers::MarkerWriter;
+use crate::shard::features::pubsub::leader::markers::MarkerWriter;
 use crate::shard::features::scripts::leader::LibraryLeases;
 use crate::shard::features::scripts::leader::code_copy::CodeCopy;
 use crate::shard::features::transactions::leader::sequences::Sequences;

@@ -6,7 +6,7 @@
 //! | [`resubscription`] | refills a directory slot that a cache has lost |
 //! | [`publisher`], [`deliveries`] | messages on their way to the subscribers' shards |
 //! | [`leader`] | the messages that a slot's changes produce |
-//! | [`markers`] | the stored channels of messages that are not delivered yet |
+//! | [`markers`] | deletes or reports the stored channels of unconfirmed messages |
 //! | [`losses`] | the subscribers that a lost message concerns |
 //! | [`counting`] | the numbers of subscribers that scripts need |
 //! | [`event_setting`] | spreads `notify-keyspace-events` |

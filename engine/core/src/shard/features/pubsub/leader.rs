@@ -3,6 +3,7 @@
 //!
 //! A leader transfer waits briefly for them, so that the next leader's messages do not overtake.
 
+pub(crate) mod markers;
 pub(crate) mod resubscription;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,7 +16,6 @@ use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::{Key, KeyEvent};
 use slab::Slab;
 
-use super::markers::{MarkerKey, Markers};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
@@ -26,6 +26,7 @@ use crate::shard::protocol::loss::Loss;
 use crate::shard::replicas::observer::Transfer;
 use crate::shard::transport::ConnectionId;
 use crate::simulation::Path;
+use markers::{MarkerKey, Markers};
 
 /// The longest that a leader transfer waits for the slot's Pub/Sub messages to be delivered. The
 /// slot serves no commands meanwhile.

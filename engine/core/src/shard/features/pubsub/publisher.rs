@@ -19,7 +19,7 @@ use slab::Slab;
 use super::counting::until_subscribed;
 use super::deliveries::Deliveries;
 use super::leader::ReplyTarget;
-use super::markers::MarkerKey;
+use super::leader::markers::MarkerKey;
 use super::subscriptions::subscribing_shards;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::features::messaging::with_messaging;

@@ -51,8 +51,8 @@ use piccolo_wal::message::DiskFault;
 
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
+use crate::shard::features::pubsub::leader::markers::{MarkerKey, are_markers_in_use};
 use crate::shard::features::pubsub::leader::{leadership, reply_after_earlier_messages};
-use crate::shard::features::pubsub::markers::{MarkerKey, are_markers_in_use};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::loss::Loss;
