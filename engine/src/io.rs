@@ -14,6 +14,7 @@ mod client_thread;
 mod clock;
 mod cluster_keys;
 mod data_directory;
+mod default_directory;
 mod error;
 mod fd_budget;
 mod fs_directory;
@@ -62,6 +63,7 @@ use admin_token::AdminToken;
 use clock::Clock;
 use cluster_keys::ClusterKeys;
 use data_directory::DataDirectory;
+use default_directory::DefaultDirectory;
 use fd_budget::FdBudget;
 use listeners::Sockets;
 use pod::Pod;
@@ -103,6 +105,7 @@ pub(crate) fn run_node_reporting(
     if let Some(directory) = startup.directory.as_ref().filter(|_| config.is_standalone()) {
         check_has_no_other_member(directory)?;
     }
+    let default_directory = DefaultDirectory::adopt(&config, startup.directory.as_ref())?;
     let startup_message = startup_message(&config, startup.directory.as_ref());
     let (sockets, admin_listener) = bound.map_or_else(|| bind(&config), Ok)?;
     for (name, value) in config.redis_listener_settings() {
@@ -112,7 +115,8 @@ pub(crate) fn run_node_reporting(
     let path = startup.directory.as_ref().map(|directory| &*directory.settings.path);
     let user_files = user_files::start(startup.shard_counters[0].users(), path, &config)?;
     let admin = startup.start_admin(&config, admin_listener)?;
-    let (mut reactor, workers) = startup.start_threads(&config, sockets, &admin)?;
+    let (mut reactor, workers) =
+        startup.start_threads(&config, sockets, &admin, default_directory.clone())?;
     tracing::info!("{startup_message}");
     let result = run_until_exit(&mut reactor, workers, report);
     drop(admin.handle);
@@ -121,7 +125,10 @@ pub(crate) fn run_node_reporting(
         // This only frees the space early: the next start erases those keys too.
         drop(redis_directory::erase_partial_load(&disk.path));
     }
-    result?;
+    result.map_err(|error| match default_directory {
+        Some(directory) => directory.resolve_cluster_conflict(error),
+        None => error,
+    })?;
     if config.given.stateful_set.is_some() && pod::has_left(&admin.view, &admin.requests) {
         pod::volume::erase(&config)?;
     }
@@ -244,6 +251,7 @@ impl Startup {
         config: &ServeConfig,
         sockets: Sockets,
         admin: &Admin,
+        default_directory: Option<DefaultDirectory>,
     ) -> Result<(Reactor, Vec<JoinHandle<()>>), ServeError> {
         let Self { clock, keys: (cluster_keys, keys), tls, me, shard_counters, .. } = self;
         let locator = self.directory.as_ref().and_then(|it| it.wal_loader.locator()).cloned();
@@ -292,6 +300,7 @@ impl Startup {
             pinning,
             preemption,
             wal,
+            default_directory,
             dump_load: dump_load.transpose().map_err(ServeError::System)?,
             saver: redis_settings.and_then(|settings| Saver::new(rdb.clone(), settings)),
             downloader: Downloader::new(rdb),

@@ -8,7 +8,7 @@ use std::process::Command;
 use piccolo_schema::release::Release;
 
 use crate::harness::process::{folder, piccolo, run, run_ok};
-use crate::harness::{Admin, Client, HANG_TIMEOUT, Process, Reply, ports, until};
+use crate::harness::{Admin, Client, Cluster, HANG_TIMEOUT, Node, Process, Reply, ports, until};
 
 /// A node that gets only its addresses from the test, unlike the harness's `Node`.
 struct Server {
@@ -28,7 +28,10 @@ impl Server {
 
     fn command(&self, flags: &[&str]) -> Command {
         let mut command = Command::new(piccolo());
-        command.args(["serve", "--create", "--shards=1", "--pin=off"]).args(flags);
+        command.args(["serve", "--shards=1", "--pin=off"]).args(flags);
+        if !flags.iter().any(|it| it.starts_with("--join")) {
+            command.arg("--create");
+        }
         for (flag, at) in ["client", "cluster-client", "peer", "admin"].iter().zip(self.addresses) {
             command.arg(format!("--{flag}={at}"));
         }
@@ -86,7 +89,41 @@ fn a_standalone_node_keeps_its_keys_when_it_creates_a_cluster() {
     assert_eq!(client.call(&["SET", "k", "v"]), Reply::ok());
     process.signal("TERM");
     assert!(process.wait(HANG_TIMEOUT).success(), "{}", process.printed());
+    let join = format!("--join={}", server.addresses[2]);
+    let printed = run_ok(&mut server.command(&[&join, "--print-config"]));
+    assert!(printed.contains(&server.directory_name()), "{printed}");
     assert_eq!(server.call(&[], &["GET", "k"]).text(), "v");
+    assert_eq!(server.call(&[&join], &["GET", "k"]).text(), "v");
+}
+
+#[test]
+fn a_leftover_cluster_of_one_node_does_not_override_join() {
+    let server = Server::new(&folder("default-directory-leftover"));
+    assert_eq!(server.call(&[], &["SET", "k", "v"]), Reply::ok());
+    let seed = Node::start_single("default-directory-seed", &[]);
+    let command = server.command(&[&format!("--join={}", seed.peer)]);
+    let mut process = Process::start("joining", command, &server.folder);
+    let (status, text) = (process.wait(HANG_TIMEOUT), process.printed());
+    let advice = format!("{}, whose cluster has only this node", server.directory_name());
+    assert!(status.code() == Some(2) && text.contains(&advice), "{text}");
+    assert_eq!(server.call(&[], &["GET", "k"]).text(), "v");
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn a_member_that_has_founded_a_second_cluster_returns_with_join() {
+    let mut cluster = Cluster::start("default-directory-second", 3, &["--shards=1"]);
+    let join = format!("--join={}", cluster.nodes[1].peer);
+    let first = &mut cluster.nodes[0];
+    assert_eq!(first.connect().call(&["SET", "k", "v"]), Reply::ok());
+    first.kill();
+    let addresses = [first.client, first.cluster_client, first.peer, first.admin.0];
+    let server = Server { folder: cluster.folder.clone(), addresses };
+    let mut second = Process::start("second", server.command(&["--name=a"]), &server.folder);
+    let (status, text) = (second.wait(HANG_TIMEOUT), second.printed());
+    assert!(status.code() == Some(2) && text.contains(".abandoned-"), "{text}");
+    let (_process, mut client) = server.start(server.command(&["--name=a", &join]));
+    assert_eq!(client.call_retrying(&["GET", "k"]).text(), "v");
 }
 
 #[test]

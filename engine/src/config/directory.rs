@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use piccolo_wal::DiskSettings;
 
-use super::{ConfigError, ServeConfig};
+use super::{ConfigError, ServeConfig, Start};
 
 /// systemd sets it to the writable directories of a service, and the image to its volume.
 const STATE_VARIABLE: &str = "STATE_DIRECTORY";
@@ -20,9 +20,10 @@ impl ServeConfig {
     /// Gives the node its default directory, unless it has another one.
     pub(super) fn add_default_directory(&mut self) {
         let parent = default_parent();
-        // A node that has run standalone keeps its keys when it gets a peer port.
-        let paths = [self.peer, self.client].map(|at| parent.join(name(at.port())));
-        let path = paths.iter().find(|it| it.exists()).unwrap_or(&paths[0]).clone();
+        // A node that has run standalone keeps its keys when it creates a cluster.
+        let [usual, former] = [self.peer, self.client].map(|at| parent.join(name(at.port())));
+        let was_standalone = self.start == Start::Create && !usual.exists() && former.exists();
+        let path = if was_standalone { former } else { usual };
         // An older release would not update a new directory, so a second upgrade would find stale
         // data there. To ignore one that exists would lose its data.
         let may_be_downgraded = self.given.compatible_with.is_some() && !path.exists();

@@ -34,6 +34,25 @@ pub(crate) enum NodeError {
         path = .0.display()
     )]
     DefaultDirectory(PathBuf, DiskError),
+    #[error(
+        "--join names {seed}, which is in another cluster than the default directory {}, whose \
+         cluster has only this node: to join, move that directory away; to keep its keys, use \
+         --create",
+        .path.display()
+    )]
+    LoneDefaultDirectory { path: PathBuf, seed: SocketAddr },
+    #[error(
+        "{cause}. The default directory {} holds this node's cluster: move it away before you join \
+         the other one",
+        .path.display()
+    )]
+    WrongDefaultDirectory { cause: piccolo_gossip::Fatal, path: PathBuf },
+    #[error(
+        "{cause}. The next start gets an empty default directory: the writes that this node has \
+         accepted are in {}",
+        .kept.display()
+    )]
+    AbandonedDefaultDirectory { cause: piccolo_gossip::Fatal, kept: PathBuf },
     #[error("--aclfile {path}: {1}", path = .0.display())]
     AclFile(PathBuf, io::Error),
     #[error("the `user` directives: {0}")]

@@ -24,6 +24,7 @@ use super::Progress;
 use super::admin_token::AdminToken;
 use super::clock::Clock;
 use super::cluster_keys::ClusterKeys;
+use super::default_directory::DefaultDirectory;
 use super::error::{NodeError, ServeError};
 use super::fd_budget::FdBudget;
 use super::handoff::{ReactorQueues, ReactorToShardMessage as Message};
@@ -99,6 +100,7 @@ pub(super) struct Reactor {
     preemption: Preemption,
     /// The thread that writes the WAL and the roster; `None` if the node has no directory.
     wal: Option<WalThread>,
+    default_directory: Option<DefaultDirectory>,
     /// Publishes the admin status.
     status_publisher: StatusPublisher,
     shutdown: Shutdown,
@@ -126,6 +128,7 @@ pub(super) struct ReactorResources {
     pub(super) pinning: AutoPinning,
     pub(super) preemption: Preemption,
     pub(super) wal: Option<WalThread>,
+    pub(super) default_directory: Option<DefaultDirectory>,
     pub(super) dump_load: Option<DumpLoad>,
     pub(super) saver: Option<Saver>,
     pub(super) downloader: Downloader,
@@ -186,6 +189,7 @@ impl Reactor {
             pinning: with.pinning,
             preemption: with.preemption,
             wal: with.wal,
+            default_directory: with.default_directory,
             dump_load: with.dump_load,
             saver: with.saver,
             downloader: with.downloader,
@@ -229,6 +233,9 @@ impl Reactor {
             }
             if let Some(refused) = self.node.refused() {
                 return Err(refused.clone().into());
+            }
+            if let Some(directory) = &self.default_directory {
+                directory.check_seeds(&self.node)?;
             }
             if !was_ready && !was_stopping && self.is_ready(now) {
                 was_ready = true;
