@@ -312,18 +312,24 @@ impl World {
         }
     }
 
+    /// Adds a client that reads every shared key that is not retired, and returns its index.
+    pub(crate) fn start_reading_shared_keys(&mut self, host: usize) -> usize {
+        let reader = self.add_scripted_client(host);
+        for key in self.shared_keys.retired..self.shared_keys.keys() {
+            let (words, expected) =
+                self.shared_keys.record_call(key, reader, Action::Get, self.time.now.0);
+            self.clients[reader].script.push_back((line(&words), expected));
+        }
+        self.schedule_client(reader, 0);
+        reader
+    }
+
     /// Reads every shared key that is not retired at every running host. Each read must succeed.
     /// The workload must be stopped.
     pub fn read_shared_keys(&mut self) {
         let (unknown, refused) = (self.shared_keys.unknown, self.shared_keys.refused);
         for host in self.running() {
-            let reader = self.add_scripted_client(host);
-            for key in self.shared_keys.retired..self.shared_keys.keys() {
-                let (words, expected) =
-                    self.shared_keys.record_call(key, reader, Action::Get, self.time.now.0);
-                self.clients[reader].script.push_back((line(&words), expected));
-            }
-            self.schedule_client(reader, 0);
+            self.start_reading_shared_keys(host);
         }
         self.drain_clients();
         let after = (self.shared_keys.unknown, self.shared_keys.refused);

@@ -47,8 +47,16 @@ impl Simulation {
         for host in &hosts {
             self.world.kill(*host);
         }
-        self.start_again(&hosts);
-        self.is_under_replicated = true;
+        // New writes, or the losses that a later power cut excuses, would hide a loss.
+        self.world.clients.iter_mut().for_each(|client| client.is_read_only = true);
+        self.start_hosts(&hosts);
+        self.settle();
+        if self.scenario == Scenario::SharedKeys {
+            let reader = self.world.start_reading_shared_keys(victim);
+            self.world.run_until("the keys are read", 60 * SECOND, |world| {
+                world.clients[reader].script.is_empty() && world.clients[reader].is_idle()
+            });
+        }
     }
 
     pub(super) fn syncs_always(&self) -> bool {
@@ -105,7 +113,7 @@ impl Simulation {
     }
 
     /// Restarts hosts with their original start mode, all at once or staggered.
-    fn start_again(&mut self, hosts: &[usize]) {
+    fn start_hosts(&mut self, hosts: &[usize]) {
         self.set_think_time(IDLE_THINK_MICROS);
         let (mut hosts, stagger_millis) =
             (hosts.to_vec(), [0, 1500, 6000][self.world.time.random_below(3)]);
@@ -118,6 +126,11 @@ impl Simulation {
             self.world
                 .start(host, &if is_creator { StartMode::Create } else { StartMode::Join(all) });
         }
+    }
+
+    /// Restarts hosts, and lets the clients write during the recovery.
+    fn start_again(&mut self, hosts: &[usize]) {
+        self.start_hosts(hosts);
         self.world.clients.iter_mut().for_each(|client| client.is_read_only = false);
         if self.syncs_always() && self.world.time.chance(0.3) {
             self.cut_power_amid_diff();
