@@ -166,8 +166,8 @@ impl Instance {
         });
     }
 
-    /// Passes a shard's sealed blocks, or `all` its blocks, to the WAL writer. Returns whether there
-    /// were any.
+    /// Passes a shard's sealed blocks, or `all` its blocks, to the WAL writer. Returns whether
+    /// there were any.
     fn submit_blocks(&mut self, shard: usize, all: bool) -> bool {
         let Some(wal) = &mut self.wal else { return false };
         let mut any = false;
@@ -256,7 +256,7 @@ impl World {
             }
         }
         let instance = self.instance(host);
-        let written = instance.shared[shard].wal.written_block_seq.get();
+        let written = instance.shared[shard].written_block_seq().get();
         instance.shards[shard].shard.finish_turn(written);
     }
 
@@ -287,7 +287,7 @@ impl World {
         let Some(wal) = &instance.wal else { return };
         let mut woken = Vec::new();
         for (shard, &written) in wal.writer.written_block_seqs().iter().enumerate() {
-            let gauge = &instance.shared[shard].wal.written_block_seq;
+            let gauge = instance.shared[shard].written_block_seq();
             if gauge.get() < written && instance.shards[shard].shard.awaited_block_seq().is_some() {
                 woken.push(shard);
             }

@@ -39,6 +39,8 @@ const READ_AHEAD_BYTES_LIMIT: usize = 4 << 20;
 const WRITE_WAIT_MAX: Duration = Duration::from_millis(2);
 /// The same in the shard's last turn, after which no reply can be sent.
 const LAST_WRITE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long the turns that are running get to finish, before the WAL thread blocks in fsyncs.
+const RUNNING_TURNS_WAIT: Duration = Duration::from_millis(3);
 /// A write is slow if it takes longer than [`WRITE_WAIT_MAX`], and this much for each byte.
 const COPY_NANOS_PER_BYTE: u64 = 2;
 
@@ -310,7 +312,7 @@ impl ShardWalChannelEnd {
     }
 
     fn written_block_seq(&self) -> u64 {
-        self.worker.shard_counters[self.shard_index].wal.written_block_seq.get()
+        self.worker.shard_counters[self.shard_index].written_block_seq().get()
     }
 }
 
@@ -439,10 +441,24 @@ impl WalWorker {
         (needs_work, (bytes > 0).then_some(is_slow))
     }
 
+    /// Makes the shards delay the writes that only this disk can commit, and appends those that
+    /// have already run. A change that stayed unwritten would also delay the reads of its slot.
+    #[expect(clippy::disallowed_methods, reason = "a long turn must not delay the WAL any further")]
+    fn prepare_for_fsyncs(&self, writer: &mut Writer<FsDirectory>) {
+        self.shard_counters[0].publish_blocked_wal_writer(true);
+        thread::sleep(RUNNING_TURNS_WAIT);
+        while let Some(block) = self.blocks_to_write.pop() {
+            writer.push(block);
+        }
+        writer.append_before_fsyncs(self.clock.now().moment);
+        self.publish_written_blocks(writer);
+        self.writer.on_written();
+    }
+
     /// Also wakes the shards that have gone on without their blocks.
-    fn publish_written_blocks(&self, writer: &FsWriter) {
+    fn publish_written_blocks(&self, writer: &Writer<FsDirectory>) {
         for (shard, &written) in writer.written_block_seqs().iter().enumerate() {
-            let gauge = &self.shard_counters[shard].wal.written_block_seq;
+            let gauge = self.shard_counters[shard].written_block_seq();
             if gauge.get() != written {
                 gauge.set(written);
             }
@@ -471,8 +487,19 @@ impl WalWorker {
                 return writer.close(now).map_err(DiskError::Unsaved);
             }
             writer.request_rewrite(self.shard_counters[0].saving.requested_rewrite.get());
-            if let Err(error) =
-                writer.work_with(now, || SharedCounters::checkpoint_bytes(&self.shard_counters))
+            let mut has_blocked = false;
+            let result = writer.work_with(
+                now,
+                || SharedCounters::checkpoint_bytes(&self.shard_counters),
+                &mut |writer| {
+                    has_blocked = true;
+                    self.prepare_for_fsyncs(writer);
+                },
+            );
+            if has_blocked {
+                self.shard_counters[0].publish_blocked_wal_writer(false);
+            }
+            if let Err(error) = result
                 && error_limiter.allow(now.moment)
             {
                 tracing::error!(
@@ -487,7 +514,8 @@ impl WalWorker {
             self.publish_gauges_and_log_faults(&writer, previous_fault);
             let timeout = writer.deadline().since(self.clock.now().moment);
             // Waiting for an fsync may have consumed an unpark that was meant for new blocks.
-            let timeout = if self.blocks_to_write.is_empty() { timeout } else { Duration::ZERO };
+            let is_idle = !has_blocked && self.blocks_to_write.is_empty();
+            let timeout = if is_idle { timeout } else { Duration::ZERO };
             writer = self.writer.lend((writer, &mut is_slow), timeout, |shard| {
                 if let Some(standby) = self.channels[shard].standby.get() {
                     standby.run_shard();

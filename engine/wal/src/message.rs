@@ -39,6 +39,11 @@ pub struct Block {
 }
 
 impl Block {
+    /// Whether a caller waits for the block's fsync.
+    pub fn is_urgent(&self) -> bool {
+        self.is_urgent
+    }
+
     /// An empty block with capacity for this many bytes of items.
     pub(super) fn new(shard: u16, block_seq: u64, capacity: usize) -> Self {
         let mut bytes = Vec::with_capacity(BLOCK_HEADER_BYTES + capacity);

@@ -344,7 +344,6 @@ fn with_a_stalled_disk_writes_wait_after_two_seconds_and_are_refused_after_seven
     let mut instance = start(&disk).unwrap();
     disk.0.borrow_mut().is_stuck = true;
     instance.turn(0);
-    instance.turn(4);
     let mut after = |millis| {
         instance.turn(millis);
         (instance.wals[0].begin_turn(instance.now), instance.wals[0].fault())

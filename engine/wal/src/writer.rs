@@ -232,6 +232,16 @@ impl<D: Directory> Writer<D> {
     /// Appends the queued blocks, as far as that needs no fsync. Returns whether [`Self::work`] is
     /// due before its deadline: for an fsync, or for the other blocks. It meets any error again.
     pub fn append(&mut self, now: Moment) -> bool {
+        self.append_below(now, self.segment_bytes)
+    }
+
+    /// As [`Self::append`], also to a segment that is already full, since the next one takes
+    /// several fsyncs to begin.
+    pub fn append_before_fsyncs(&mut self, now: Moment) {
+        self.append_below(now, self.segment_bytes + self.segment_bytes / EARLY_SYNC_BYTES_DIVISOR);
+    }
+
+    fn append_below(&mut self, now: Moment, segment_bytes: u64) -> bool {
         let queued = || self.unsynced_blocks.range(self.written_block_count..);
         // These change the `node` file, which must be durable first.
         if queued().any(|it| !self.chain.has_format_for(it) || it.requires_fsyncs.is_some()) {
@@ -242,7 +252,7 @@ impl<D: Directory> Writer<D> {
         }
         while self.written_block_count < self.unsynced_blocks.len() {
             let has_room =
-                self.chain.open_segment_bytes().is_some_and(|bytes| bytes < self.segment_bytes);
+                self.chain.open_segment_bytes().is_some_and(|bytes| bytes < segment_bytes);
             if !has_room || self.write_next_blocks().is_err() {
                 return true;
             }
@@ -325,10 +335,11 @@ impl<D: Directory> Writer<D> {
     ///
     /// A disk operation failed. It is retried later.
     pub fn work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
-        self.work_with(now, || data_bytes)
+        self.work_with(now, || data_bytes, &mut |_| {})
     }
 
     /// As [`Self::work`], but calls `data_bytes` only if a check of the free space is due.
+    /// Calls `before_fsyncs` before a series of blocking fsyncs, during which nothing is appended.
     ///
     /// # Errors
     ///
@@ -337,12 +348,13 @@ impl<D: Directory> Writer<D> {
         &mut self,
         now: Now,
         data_bytes: impl FnOnce() -> Option<u64>,
+        before_fsyncs: &mut dyn FnMut(&mut Self),
     ) -> io::Result<()> {
         if self.retry_at.is_some_and(|due| now.moment < due) {
             return Ok(());
         }
         let common_status = (self.stats.rewrite_count, self.fault());
-        let result = self.try_work(now, data_bytes);
+        let result = self.try_work(now, data_bytes, before_fsyncs);
         self.retry_at = result.is_err().then(|| now.moment + RETRY_INTERVAL);
         self.failure = result.as_ref().err().map(|error| {
             if is_out_of_space(error) { DiskFault::Exhausted } else { DiskFault::Failed }
@@ -359,7 +371,15 @@ impl<D: Directory> Writer<D> {
 
     /// Writes the queued roster and blocks, fsyncs as the policy demands, deletes the segments that
     /// a finished rewrite replaces, and checks the free space. Stops at the first error.
-    fn try_work(&mut self, now: Now, data_bytes: impl FnOnce() -> Option<u64>) -> io::Result<()> {
+    fn try_work(
+        &mut self,
+        now: Now,
+        data_bytes: impl FnOnce() -> Option<u64>,
+        before_fsyncs: &mut dyn FnMut(&mut Self),
+    ) -> io::Result<()> {
+        if self.queued_roster.is_some() {
+            before_fsyncs(self);
+        }
         self.write_roster()?;
         if !self.has_wal() {
             self.next_space_check_at = now.moment + SPACE_CHECK_INTERVAL;
@@ -378,7 +398,7 @@ impl<D: Directory> Writer<D> {
         } else if self.unsynced_blocks.is_empty() && self.next_sync_marker_at <= now.moment {
             self.push_sync_marker(now);
         }
-        self.write_queued_blocks()?;
+        self.write_queued_blocks(before_fsyncs)?;
         self.preallocate_for_awaited_fsync()?;
         if self.policy == SyncPolicy::Always || self.retry_at.is_some() {
             self.sync()?;
@@ -400,6 +420,7 @@ impl<D: Directory> Writer<D> {
             self.shards_without_votes = None;
         }
         if let Some(rewrite) = self.rewrite.filter(|rewrite| rewrite.shards_left == 0) {
+            self.announce_fsyncs(before_fsyncs)?;
             self.chain.delete_segments_before(rewrite.first_segment)?;
             (self.rewrite, self.next_space_check_at) = (None, now.moment);
         }
@@ -409,11 +430,21 @@ impl<D: Directory> Writer<D> {
         {
             self.next_space_check_at = now.moment + SPACE_CHECK_INTERVAL;
             match data_bytes() {
-                Some(data) => self.check_space(data)?,
+                Some(data) => self.check_space(data, before_fsyncs)?,
                 None => self.stats.free_bytes = self.chain.directory.free_bytes()?,
             }
         }
         Ok(())
+    }
+
+    fn announce_fsyncs(&mut self, before_fsyncs: &mut dyn FnMut(&mut Self)) -> io::Result<()> {
+        let block_count = self.unsynced_blocks.len();
+        before_fsyncs(self);
+        if self.unsynced_blocks.len() > block_count {
+            self.record_required_fsyncs()
+        } else {
+            Ok(())
+        }
     }
 
     fn is_sync_early(&self) -> bool {
@@ -461,10 +492,10 @@ impl<D: Directory> Writer<D> {
             return Ok(());
         }
         if !self.unsynced_blocks.is_empty() || self.next_sync_marker_at != Moment::NEVER {
-            self.write_queued_blocks()?;
+            self.write_queued_blocks(&mut |_| {})?;
             self.sync()?;
             self.push_sync_marker(now);
-            self.write_queued_blocks()?;
+            self.write_queued_blocks(&mut |_| {})?;
             self.sync()?;
         }
         // The WAL is valid without the seal, for which a full disk may have no space.
@@ -483,16 +514,19 @@ impl<D: Directory> Writer<D> {
 
     /// Appends the blocks that are not written yet. Starts a segment if none is open, or, after a
     /// blocking fsync, if the open one is full.
-    fn write_queued_blocks(&mut self) -> io::Result<()> {
+    fn write_queued_blocks(&mut self, before_fsyncs: &mut dyn FnMut(&mut Self)) -> io::Result<()> {
         if self.chain.open_segment_bytes().is_none() {
             self.chain.begin_segment()?;
         }
         while self.written_block_count < self.unsynced_blocks.len() {
             if self.chain.open_segment_bytes() >= Some(self.segment_bytes) {
+                self.announce_fsyncs(before_fsyncs)?;
                 self.sync()?;
                 self.chain.begin_segment()?;
             }
-            self.write_next_blocks()?;
+            if self.written_block_count < self.unsynced_blocks.len() {
+                self.write_next_blocks()?;
+            }
         }
         Ok(())
     }
@@ -594,7 +628,11 @@ impl<D: Directory> Writer<D> {
 
     /// Refreshes the size statistics and the flags for a full disk and missing segments. Starts a
     /// rewrite if none is running and the space policy, a request or a missing segment needs one.
-    fn check_space(&mut self, data_bytes: u64) -> io::Result<()> {
+    fn check_space(
+        &mut self,
+        data_bytes: u64,
+        before_fsyncs: &mut dyn FnMut(&mut Self),
+    ) -> io::Result<()> {
         let (wal_bytes, free_bytes) = (self.chain.bytes(), self.chain.directory.free_bytes()?);
         let change_bytes_max = self.largest_block_bytes.min(data_bytes);
         self.data_bytes_peak = self.data_bytes_peak.max(data_bytes);
@@ -614,6 +652,7 @@ impl<D: Directory> Writer<D> {
             || space.wants_rewrite(self.chain.segment_count())
             || self.stats.rewrite_count < self.requested_rewrite && !self.stats.is_full;
         if self.rewrite.is_none() && is_due {
+            self.announce_fsyncs(before_fsyncs)?;
             self.sync()?;
             let (first_segment, shards_left) =
                 (self.chain.begin_rewrite()?, self.durable_block_seq_by_shard.len());

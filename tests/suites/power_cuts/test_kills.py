@@ -98,6 +98,23 @@ def test_a_blocked_write_delays_only_its_reply_and_its_readers(tmp_path: Path, s
         assert node.connect().call("MGET", *KEYS) == [b"new"] * len(KEYS)
 
 
+def test_a_written_key_is_read_while_a_rewrite_waits_for_fsyncs(tmp_path: Path) -> None:
+    preload = Preload(tmp_path / "preload.so")
+    with cluster(PICCOLO, 1, ["--shards=1"], preload.prefix, has_disks=True) as [node]:
+        writer, reader = node.connect(), node.connect()
+        writer.call("SET", "k", "old")
+        writer.call("SAVE")
+        preload.fsync_hangs.value = 1
+        try:
+            writer.call("BGREWRITEAOF")
+            assert until(PATIENCE, lambda: preload.fsync_hangs.calls > 20)
+            writer.socket.sendall(encode("SET", "k", "new"))
+            assert {reader.call("GET", "k") for _ in range(20)} <= {b"old", b"new"}
+        finally:
+            preload.fsync_hangs.value = 0
+        assert writer.reply() == b"OK"
+
+
 def test_two_disks_commit_while_the_third_blocks_its_writes(tmp_path: Path) -> None:
     preload = Preload(tmp_path / "preload.so")
     with (

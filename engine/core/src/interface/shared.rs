@@ -42,12 +42,16 @@ pub(crate) struct SharedState {
     pub(crate) conditions: Latest<Option<Conditions>>,
     /// See [`crate::rdb::change_count`].
     pub(crate) unreplicated_changes: Gauge,
+    /// The sequence number of the shard's last WAL block that the kernel has.
+    pub(crate) written_block_seq: Gauge,
     pub(crate) users: Arc<SharedUsers>,
     /// The cluster's locator, once the node has entered it.
     pub(crate) locator: Arc<OnceLock<Locator>>,
     pub(crate) clock: ClockGauges,
     /// The free space for the WAL. A shard needs it as soon as it learns that the disk is full.
     pub(crate) disk_free_bytes: Gauge,
+    /// 1 while the WAL writer waits for a series of fsyncs, and appends nothing.
+    pub(crate) is_wal_writer_blocked: Gauge,
     /// The shards whose writes wait for the disk.
     pub(crate) shards_delaying_writes: DelayingShards,
     pub(crate) unsynced_pool: UnsyncedPool,

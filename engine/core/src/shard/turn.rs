@@ -128,7 +128,8 @@ impl Shard {
             disk.begin_turn(context.now, &context.shared, context.index)
                 && context.counters.slots_led > 0
         });
-        if self.slots.update_export_backpressure(&self.env) || is_disk_behind {
+        let awaits_writer = self.slots.awaits_blocked_writer(context);
+        if self.slots.update_export_backpressure(&self.env) || is_disk_behind || awaits_writer {
             self.clients
                 .backpressure
                 .pause_writes(context.now.moment + DISK_BACKPRESSURE_RETRY_DELAY);

@@ -460,6 +460,18 @@ impl SharedCounters {
         self.wal_writer.free_bytes.set(bytes);
     }
 
+    /// The sequence number of the shard's last WAL block that the kernel has.
+    #[inline]
+    pub fn written_block_seq(&self) -> &Gauge {
+        &self.state.written_block_seq
+    }
+
+    /// Tells all shards whether the WAL writer can append nothing for a while. Call it on the first
+    /// shard's counters.
+    pub fn publish_blocked_wal_writer(&self, is_blocked: bool) {
+        self.state.is_wal_writer_blocked.set(is_blocked.into());
+    }
+
     /// Publishes the figures of a report that are also metrics.
     pub(crate) fn publish_slot_counts(&self, report: &ShardReport) {
         self.replicas.set(report.replicas);

@@ -59,8 +59,6 @@ pub struct WalBufferGauges {
     pub(crate) durable_until_unix_millis: Gauge,
     /// How many times writes began to wait for the disk.
     pub(crate) backpressure_count: Gauge,
-    /// The sequence number of the shard's last block that the kernel has.
-    pub written_block_seq: Gauge,
     /// The size of all the shard's replicas plus one; zero until the WAL is replayed.
     replica_bytes_plus_one: Gauge,
 }

@@ -7,6 +7,7 @@ mod early_replies;
 mod pending_keys;
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use piccolo_command::Command;
 use piccolo_command::function::stored as libraries;
@@ -46,6 +47,10 @@ use pending_keys::PendingKeys;
 /// The peak WAL backlog decays by 1/128 at each tick, so it halves in about four seconds.
 const PEAK_BACKLOG_DECAY_DIVISOR: u64 = 128;
 
+/// How long writes are delayed for a writer that waits for fsyncs. By then, the usual backpressure
+/// has taken over, unless the policy is `never`.
+const BLOCKED_WRITER_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// A shard's WAL state.
 #[derive(Debug)]
 pub(crate) struct WalState {
@@ -65,6 +70,10 @@ pub(crate) struct WalState {
     early_replies: EarlyReplies,
     /// The changes being made only delete what has expired, which it also would after a restart.
     pub(crate) is_expiring: bool,
+    /// Since when the writer has been seen to wait for a series of fsyncs.
+    writer_blocked_since: Option<Moment>,
+    /// A sibling has found changes stored, whose votes and polls this shard has yet to look at.
+    has_changes_stored_for_sibling: bool,
     /// Scratch buffer for the slots of changes that were just stored.
     stored_slots: Vec<Slot>,
     /// Whether this shard is counted among those whose writes wait for the disk.
@@ -93,6 +102,8 @@ impl WalState {
             is_write_slow: false,
             early_replies: EarlyReplies::default(),
             is_expiring: false,
+            writer_blocked_since: None,
+            has_changes_stored_for_sibling: false,
             stored_slots: Vec::new(),
             is_delaying_writes: false,
             messages_awaiting_fsync: VecDeque::new(),
@@ -411,7 +422,29 @@ impl<O: Observer> Replicas<O> {
         disk.is_write_slow = disk.wal.awaited_block_seq().is_some();
         disk.commands_must_check_disk |= disk.is_write_slow;
         Path::SlowWalWrite.count_if(disk.is_write_slow);
+        let has_earlier = std::mem::take(&mut disk.has_changes_stored_for_sibling);
         self.for_each_stored_change(|it, slot_index| it.send_committed_replies(env, slot_index))
+            || has_earlier
+    }
+
+    /// Whether clients' writes must wait because the writer appends nothing for now. In a slot
+    /// without followers, they would otherwise run at once, and then delay the reads of their slot.
+    #[inline]
+    pub(crate) fn awaits_blocked_writer(&mut self, context: &Context) -> bool {
+        let Some(disk) = &mut self.feed.disk else { return false };
+        if context.node_state().is_wal_writer_blocked.get() == 0 {
+            disk.writer_blocked_since = None;
+            return false;
+        }
+        if self.unreplicated.is_empty() || disk.wal.policy == SyncPolicy::Always {
+            return false;
+        }
+        let now = context.now.moment;
+        if disk.writer_blocked_since.is_none() {
+            // The age of this request reveals a disk that hangs.
+            disk.wal.request_sync();
+        }
+        now.since(*disk.writer_blocked_since.get_or_insert(now)) < BLOCKED_WRITER_WAIT_MAX
     }
 
     /// Passes the slot index of each change that the WAL has stored since the last call to `act`.
@@ -527,7 +560,8 @@ mod tests {
     /// Reports all blocks as durable. Returns how many there were.
     fn sync_all(shard: &mut Shard, fault: Option<DiskFault>) -> usize {
         let blocks = std::iter::from_fn(|| shard.take_block(true)).count();
-        shard.on_disk_status(DiskStatus { synced: u64::MAX, rewrites: 0, fault });
+        let synced = shard.slots.feed.disk.as_ref().unwrap().wal.last_nonempty_block_seq();
+        shard.on_disk_status(DiskStatus { synced, rewrites: 0, fault });
         blocks
     }
 
@@ -583,6 +617,18 @@ mod tests {
     }
 
     #[test]
+    fn a_write_that_waits_for_a_blocked_writer_delays_no_reader() {
+        let mut shard = idle_shard();
+        let [writer, reader] = [(); 2].map(|()| connect(&mut shard));
+        shard.env.context.shared[0].publish_blocked_wal_writer(true);
+        assert_eq!(send_unwritten(&mut shard, writer, "SET k v"), "");
+        assert_eq!(send_unwritten(&mut shard, reader, "GET k"), "$-1\r\n");
+        shard.env.context.shared[0].publish_blocked_wal_writer(false);
+        wait(&mut shard, Duration::from_millis(100));
+        assert_eq!(send_line(&mut shard, writer, ""), "+OK\r\n");
+    }
+
+    #[test]
     fn a_client_whose_write_cannot_reach_the_kernel_is_closed_without_a_reply() {
         let mut shard = idle_shard();
         let [writer, other] = [(); 2].map(|()| connect(&mut shard));
@@ -609,7 +655,7 @@ mod tests {
             let synced = DiskStatus::synced_through(&last_block).synced - u64::from(!is_synced);
             assert_eq!(send_line(&mut shard, client, ""), "");
             shard.on_disk_status(DiskStatus { synced, rewrites: 0, fault });
-            wait(&mut shard, std::time::Duration::from_secs(30));
+            wait(&mut shard, Duration::from_secs(30));
             let output = send_line(&mut shard, client, "INFO persistence");
             assert!(output.starts_with(reply), "{output}");
             assert!(output.contains(&format!("rdb_last_bgsave_{status}")), "{output}");
@@ -618,7 +664,7 @@ mod tests {
 
     #[test]
     fn a_long_turn_does_not_count_against_the_disk() {
-        let (mut shard, long) = (shard(SyncPolicy::EverySecond), std::time::Duration::from_secs(3));
+        let (mut shard, long) = (shard(SyncPolicy::EverySecond), Duration::from_secs(3));
         let client = connect(&mut shard);
         // This fills a block, which is sealed within the turn.
         send_line(&mut shard, client, &format!("SET k {}\n", "x".repeat(30_000)).repeat(10));
@@ -656,7 +702,15 @@ mod tests {
         for refused in ["EXEC", "EXPIRE a 100", "MSET a 3 c 4"] {
             assert!(send_line(&mut shard, client, refused).contains("MISCONF"), "{refused}");
         }
-        assert_eq!(send_line(&mut shard, client, "DEL a\nFLUSHALL"), ":1\r\n+OK\r\n");
+        let mut output = send_line(&mut shard, client, "DEL a\nFLUSHALL");
+        // The flush continues after each write of the WAL.
+        for _ in 0..Slot::COUNT {
+            if output.ends_with("+OK\r\n") {
+                break;
+            }
+            output += &send_line(&mut shard, client, "");
+        }
+        assert_eq!(output, ":1\r\n+OK\r\n");
         assert_eq!(send_line(&mut shard, client, "EXISTS b"), ":0\r\n");
     }
 }

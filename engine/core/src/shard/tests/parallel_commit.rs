@@ -394,7 +394,10 @@ fn a_decision_shares_the_fsync_of_the_next_transaction() {
     exec(cluster, A, &["INCR k", "INCR a"]);
     fsync(cluster, ALL);
     assert_eq!(stored(cluster, A), "decision");
-    assert!(ALL.iter().all(|node| cluster.shard(*node).take_block(false).is_none()));
+    for node in ALL {
+        let mut blocks = std::iter::from_fn(|| cluster.shard(*node).take_block(false));
+        assert!(blocks.all(|block| !block.is_urgent()));
+    }
     exec(cluster, A, &["INCR k", "INCR c"]);
     fsync(cluster, ALL);
     cluster.wait(TICK);

@@ -145,7 +145,8 @@ fn with_sync_always_a_change_is_reported_once_it_is_durable() {
     let settings = DiskSettings { path: "d".into(), sync: SyncPolicy::Always };
     let sync = |shard: &mut Shard| {
         while shard.take_block(true).is_some() {}
-        shard.on_disk_status(DiskStatus { synced: u64::MAX, rewrites: 0, fault: None });
+        let synced = shard.slots.feed.disk.as_ref().unwrap().wal.last_nonempty_block_seq();
+        shard.on_disk_status(DiskStatus { synced, rewrites: 0, fault: None });
     };
     shard.enable_wal(&settings, cluster, 1 << 20);
     shard.control(Control::Enter { cluster, create: true });

@@ -65,7 +65,8 @@ impl<O: Observer> Replicas<O> {
         if self.pending_replies.len() == 0
             && let Some(disk) = self.feed.disk.as_mut().filter(|it| it.wal.has_unstored_changes())
         {
-            disk.wal.on_written(context.own_shared_counters().wal.written_block_seq.get());
+            disk.wal.on_written(context.own_state().written_block_seq.get());
+            disk.has_changes_stored_for_sibling = true;
             self.for_each_stored_change(O::on_commit);
         }
         if requester.early_replies.are_allowed && !requester.commands_must_check_disk {
