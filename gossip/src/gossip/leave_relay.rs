@@ -51,7 +51,6 @@ mod tests {
     use super::*;
     use crate::gossip::merge::UpdateSource;
     use crate::gossip::tests::single_node_cluster;
-    use crate::member::Member;
     use crate::member::tests::member;
     use crate::protocol::credentials::Credentials;
     use crate::protocol::leave::LeaveAnswer;
