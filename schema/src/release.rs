@@ -73,7 +73,7 @@ impl FromStr for Release {
                      and without --compatible-with"
                 )
             } else {
-                format!("write {oldest}, the only earlier release to which a node can return")
+                format!("write a release to which a node can return, such as {oldest}")
             }
         })
     }
