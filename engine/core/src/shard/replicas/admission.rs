@@ -17,6 +17,7 @@ use piccolo_store::SlotTable;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Replicas;
+use super::durable_voter::substitutes_needed;
 use super::first_replica::is_stopping;
 use super::observer::Observer;
 use super::reservations::{unevictable_bytes, unevictable_part};
@@ -241,9 +242,9 @@ impl<O: Observer> Replicas<O> {
         let Context { members, target, .. } = context;
         let owners = target.placement.owners(slot);
         let stays = |it: &&NodeId| !members.is_down(**it) && !members.is_leaving(**it);
+        let wanted = owners.len() + substitutes_needed(context, slot);
         self.group(slot).filter(|group| group.is_leader()).is_some_and(|group| {
-            owners.contains(&node)
-                || group.config().voters.iter().filter(stays).count() < owners.len()
+            owners.contains(&node) || group.config().voters.iter().filter(stays).count() < wanted
         })
     }
 }

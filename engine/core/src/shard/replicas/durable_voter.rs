@@ -152,10 +152,15 @@ pub(super) fn substitutes_needed(context: &Context, slot: Slot) -> usize {
 
 /// Whether this node is stopping, and need not hand over this replica first.
 pub(crate) fn is_kept_at_stop(context: &Context, group: &Group) -> bool {
+    let (members, config) = (&context.members, group.config());
+    let staying = || members.nodes.iter().filter(|it| it.state == State::Alive && it.weight > 0);
+    // A stopping leader needs this vote to give the slot its first new replica.
+    let awaits_first_replica = || {
+        staying().next().is_some()
+            && !staying().any(|it| config.has_voter(it.id))
+            && config.voters.iter().any(|it| *it != context.me && members.is_leaving(*it))
+    };
     let awaits_substitute = || {
-        let staying =
-            || context.members.nodes.iter().filter(|it| it.state == State::Alive && it.weight > 0);
-        let config = group.config();
         substitutes_needed(context, group.slot()) > 0
             && staying().count() >= config.majority()
             && staying().filter(|it| config.has_voter(it.id)).count() < config.majority()
@@ -165,4 +170,5 @@ pub(crate) fn is_kept_at_stop(context: &Context, group: &Group) -> bool {
         && group.has_vote()
         && keeps_vote(context, group, context.me)
         && !awaits_substitute()
+        && !awaits_first_replica()
 }
