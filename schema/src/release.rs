@@ -92,7 +92,7 @@ mod tests {
     fn only_a_known_release_is_accepted() {
         assert!(["0.7", "0.7.0 ", "0.7.0-dev"].iter().all(|it| it.parse() == Ok(Release::OLDEST)));
         for text in ["", "0", "0.70", "0.7.1", "9.9"] {
-            assert!(text.parse::<Release>().unwrap_err().starts_with("write 0.7.0"), "{text}");
+            assert!(text.parse::<Release>().unwrap_err().ends_with("such as 0.7.0"), "{text}");
         }
     }
 
