@@ -56,9 +56,10 @@ impl<O: Observer> Replicas<O> {
                 || voters.iter().any(|it| members.short_of_time.contains(it))
                 || lacks_room()
         };
-        let voters_max = if others.clone().all(|it| members.is_stopping(it)) && is_needed() {
+        let are_stopping = others.clone().all(|it| members.is_stopping(it));
+        let voters_max = if are_stopping && is_needed() {
             VOTERS_WHILE_STOPPING
-        } else if voters.len() <= replicas {
+        } else if voters.len() <= replicas && !are_stopping {
             return None;
         } else if others.any(|it| it != env.context.me && presence(it) == Presence::Away) {
             replicas
