@@ -424,7 +424,8 @@ impl Clients {
 
     /// Writes the turn's batched replies, enforces the memory budget, and publishes the number of
     /// pending requests.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "every turn calls it, and it has a second caller")]
     pub(crate) fn end_turn(&mut self, slots: &Slots, env: &mut ShardEnv) {
         if !self.connections.with_unwritten_native_replies.is_empty() {
             self.connections.write_native_replies();

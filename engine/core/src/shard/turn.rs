@@ -41,7 +41,9 @@ impl Shard {
     /// WAL blocks before it sends any output.
     pub fn turn(&mut self) {
         self.turn_with_siblings(&mut NoSiblings);
-        self.finish_turn(self.awaited_block_seq().unwrap_or(0));
+        if self.slots.feed.disk.is_some() {
+            self.finish_turn(self.awaited_block_seq().unwrap_or(0));
+        }
     }
 
     /// Runs one turn. Fast-path commands for a sibling's slots run directly if that sibling is

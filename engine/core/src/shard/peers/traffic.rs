@@ -151,7 +151,8 @@ impl Peers {
 
     /// Encodes each link's batch as frames, with the due chunks of long replies. Closes stuck
     /// links.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "every turn calls it, and it has a second caller")]
     pub(crate) fn encode_link_batches(&mut self, context: &mut Context) {
         if self.are_many() {
             while let Some(peer_index) = self.nodes.pop_written() {

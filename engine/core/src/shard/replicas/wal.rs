@@ -288,16 +288,15 @@ impl WalState {
     /// [early reply](early_replies).
     #[inline]
     pub(super) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
-        if self.commands_must_check_disk {
-            return self.is_stored_read(slot, writes);
-        }
-        !writes && !self.is_unstored(slot) || self.early_replies.try_give()
+        !(self.commands_must_check_disk || writes || self.wal.has_unstored_changes())
+            || self.allows_fast_path_in_slot(slot, writes)
     }
 
-    /// Not inlined, or the compiler tests `writes` for every command.
+    /// Not inlined, so that the test for a plain read stays small enough to be inlined.
     #[inline(never)]
-    fn is_stored_read(&self, slot: Slot, writes: bool) -> bool {
+    fn allows_fast_path_in_slot(&self, slot: Slot, writes: bool) -> bool {
         !writes && !self.is_unstored(slot)
+            || !self.commands_must_check_disk && self.early_replies.try_give()
     }
 
     /// The disk fault for which a request is refused, if any. A read is refused too if it would
