@@ -147,7 +147,7 @@ struct Report {
   missingKibibytes @63 :UInt32;
   followed @64 :Bool;      # `piccolo import --follow` reads the changes of the slots that it leads
   rebalancingPace @65 :UInt8; # that its clients tolerate: 1 least to 4 full, 5 idle; 0 if unknown
-  stopping @66 :Bool;      # it was told to stop, even during a leave, or to leave urgently
+  stopping @66 :Bool;      # its drain is half over, it stops during a leave, or it leaves urgently
   lostWrites @67 :Bool;    # it has found in the last 10 minutes that writes may have been lost
 }
 

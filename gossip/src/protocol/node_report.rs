@@ -73,7 +73,7 @@ pub struct NodeReport {
     /// The pace of rebalancing that its clients tolerate, as `gossip.capnp` numbers it.
     #[doc(hidden)]
     pub rebalancing_pace: u8,
-    /// Whether it was told to stop, even during a leave, or to leave urgently.
+    /// Whether its drain is half over, it stops during a leave, or it leaves urgently.
     #[doc(hidden)]
     pub is_stopping: bool,
     /// Whether it has recently found that acknowledged writes may have been lost.
