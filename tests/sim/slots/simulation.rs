@@ -132,8 +132,14 @@ impl Simulation {
         let has_home = settings.has_home && replicas > 1;
         // Leaders gather only where every node holds every slot.
         let (nodes, replicas) = if has_home { (3, 3) } else { (nodes, replicas) };
+        let has_few_shards = settings.has_few_shards;
+        let (nodes, replicas, has_home) =
+            if has_few_shards { (3, 1, false) } else { (nodes, replicas, has_home) };
         // One more host for a node that joins later.
-        let shards: Vec<u16> = (0..=nodes).map(|_| rng.random_range(1..=3)).collect();
+        let mut shards: Vec<u16> = (0..=nodes).map(|_| rng.random_range(1..=3)).collect();
+        if has_few_shards {
+            shards.fill(1);
+        }
         let mut world = World::with_replicas(seed, &shards, replicas);
         settings.configure(&mut world.hosts);
         world.hosts[0].creates_teams = seed % 7 >= 3;
@@ -142,6 +148,7 @@ impl Simulation {
         }
         let (always, everysec) = (Some(SyncPolicy::Always), Some(SyncPolicy::EverySecond));
         let sync = [None, everysec, always, always][rng.random_range(0..4)];
+        let sync = if has_few_shards { everysec } else { sync };
         // The promises of messaging assume that no acknowledged write is lost.
         let sync = sync.filter(|_| scenario != Scenario::Messaging || sync == always);
         let never = (settings.has_unsynced_disks && replicas == 3).then_some(SyncPolicy::Never);

@@ -131,6 +131,10 @@ impl World {
             .map(|number| number.to_string())
             .find(|tag| slot(tag) != slot(&tags[0]) && shard(tag) == shard(&tags[0]));
         (tags[1], tags[2]) = (tags[0].clone(), neighbor.unwrap_or_else(|| tags[2].clone()));
+        // With one replica and few shards, most transactions get the chance to run at once.
+        if self.hosts.iter().all(|host| (host.replicas, host.shards) == (1, 1)) {
+            (tags[3], tags[4]) = (tags[0].clone(), tags[2].clone());
+        }
         self.transactions = Workload { options: options.clone(), tags, ..Workload::default() };
     }
 

@@ -14,6 +14,8 @@ pub(super) struct Settings {
     pub(super) has_local_reads: bool,
     /// The leaders gather on one node before the faults begin.
     pub(super) has_home: bool,
+    /// One replica, and three shards in all, so that some transactions run at once in one shard.
+    pub(super) has_few_shards: bool,
     /// A cluster that gets no disk faults has disks with `--sync never`, instead of none.
     pub(super) has_unsynced_disks: bool,
     /// The core treats a few slots as many, and short values as large.
@@ -34,10 +36,12 @@ impl Settings {
         let mut one_in = |count: u32| rng.random_ratio(1, count);
         // Coprime periods give a few consecutive seeds the combinations that matter most.
         let has_local_reads = seed.is_multiple_of(3) || forces_local_reads;
+        let has_few_shards =
+            scenario == Scenario::Transactions && seed % 32 == 7 && !has_local_reads;
         // Some clients check guarantees that the weakest values give up.
         let atomicity = match (one_in(4), one_in(4)) {
             (true, _) => Atomicity::All,
-            (_, true) if !has_local_reads => Atomicity::Watch,
+            (_, true) if !has_local_reads && !has_few_shards => Atomicity::Watch,
             _ => Atomicity::Multi,
         };
         let pipeline_order = match (one_in(4), one_in(3)) {
@@ -49,6 +53,7 @@ impl Settings {
         };
         Self {
             has_local_reads,
+            has_few_shards,
             has_home: one_in(if scenario == Scenario::Transactions { 3 } else { 6 }),
             has_unsynced_disks: one_in(3),
             event_classes: ["Ex", "KEAnm", "", "", ""][(seed % 5) as usize],
