@@ -102,7 +102,17 @@ fn a_stopping_team_with_disks_keeps_three_voters_until_time_is_short() {
     for host in TEAM {
         cluster.world.instance(host).node.on_slow_drain();
     }
-    cluster.world.run(3 * SECOND);
+    // The steps are rate-limited, but must fit into the second half of the drain.
+    cluster.world.run_until("no slot needs the team for a majority", 10 * SECOND, |world| {
+        let team = TEAM.map(|it| world.hosts[it].instance.as_ref().map(|it| it.node.me()));
+        slots.iter().all(|slot| {
+            let leader = world.server_of(*slot).filter(|it| OTHERS.contains(it));
+            leader.and_then(|it| world.instance(it).probe(*slot)).is_some_and(|it| {
+                let stopping = it.config.voters.iter().filter(|id| team.contains(&Some(**id)));
+                it.committed == it.last && stopping.count() <= 1
+            })
+        })
+    });
     for host in TEAM {
         cluster.world.kill(host);
     }
