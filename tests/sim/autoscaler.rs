@@ -112,6 +112,9 @@ impl Setup {
         let has_teams = !is_cache && seed % 2 == 1;
         let stops_team = !is_cache && pick(&[0, 1, has_teams.into(), has_teams.into()]) == 1;
         let is_nearly_full = !is_cache && pick(&[0, 0, 1, stops_team.into()]) == 1;
+        // Only both together take a node above its limit, which few random choices would reach.
+        let needs_both = has_teams && seed % EVENT_SEEDS_MIN == 9;
+        let (stops_team, is_nearly_full) = (stops_team || needs_both, is_nearly_full || needs_both);
         // At these sizes, all nodes have equal shares, also with zones.
         let size = match (is_nearly_full, stops_team) {
             (true, true) => 6,
@@ -119,7 +122,7 @@ impl Setup {
             (false, true) => pick(&[3, 3, 3, 4]),
             (false, false) => pick(&[2, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 6]),
         };
-        Self {
+        let mut setup = Self {
             is_cache,
             persistence,
             sync: [SyncPolicy::Always, SyncPolicy::EverySecond][pick(&[0, 0, 1])],
@@ -135,7 +138,12 @@ impl Setup {
             is_nearly_full,
             usual_departure: Departure::ALL[pick(&[0, 0, 1, 2, 4, 4])],
             absent_count_min: pick(&[1, 2, 3, 3, 4]),
+        };
+        if needs_both {
+            // A later step may have added a node, which would have room.
+            (setup.first_team_step, setup.team_stop_step) = (Some(0), Some(0));
         }
+        setup
     }
 
     fn has_directories(&self) -> bool {
