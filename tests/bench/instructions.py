@@ -20,8 +20,9 @@ BARS = {("get", 1): 2500, ("get", 16): 1220, ("set", 1): 2640, ("set", 16): 1330
 SLACK = 1.05
 TURNS = 4000
 # The most instructions that a data directory may add: per GET, and per turn of any size. A GET
-# takes 10 or 11, depending on the build's register allocation.
-DISK_BARS = {"a GET": 12, "a turn": 150}
+# takes 10 or 11, depending on the build's register allocation. A turn also checks that the kernel
+# has its block before it releases its output.
+DISK_BARS = {"a GET": 12, "a turn": 210}
 # The most that a user with one key pattern may cost, relative to the default user.
 USER_RATIO_MAX = 1.05
 # The most that a key outside the default key groups may cost, relative to a cluster without groups.
