@@ -203,7 +203,7 @@ impl Gossip {
             return self.schedule_join(now);
         };
         if let Some(fatal) = self.old_member_among(&members) {
-            // A withdrawal is a leave for good, which would void the replicas in a directory.
+            // A withdrawal is a permanent leave, which would void the replicas in a directory.
             let choice = self.pending_join.current_choice(now, &self.config);
             if let Some(choice) = choice.filter(|_| self.pending_join.rejoin.is_none()) {
                 self.withdraw_join(choice);

@@ -133,7 +133,7 @@ impl Group {
         hosts.iter().copied().filter(|it| self.world.hosts[*it].instance.is_some()).collect()
     }
 
-    /// Whether the members know that a host's last process has left for good.
+    /// Whether the members know that a host's last process has left permanently.
     fn has_left(&self, host: usize) -> bool {
         let members = self.members.iter().flat_map(|it| &self.world.hosts[*it].instance);
         let mut known = members.flat_map(|it| it.node.members());
