@@ -14,7 +14,6 @@
 pub mod clock;
 pub mod config;
 mod credentials;
-mod deprecated;
 pub mod front;
 pub mod http;
 pub mod key;

@@ -28,5 +28,3 @@ pub mod redis;
 mod routing;
 pub mod socket;
 pub(crate) mod transport;
-
-pub use crate::deprecated::upstream::*;

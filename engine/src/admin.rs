@@ -31,7 +31,6 @@ mod timeouts;
 mod tls;
 mod view;
 
-pub use crate::deprecated::admin::*;
 pub use access::Access;
 pub(crate) use listener::start_with_tls;
 pub use listener::{AdminHandle, AdminSocket, start, start_with};

@@ -33,7 +33,6 @@ use piccolo_program::manual::Manual;
 
 use crate::config::flags::ServeArguments;
 
-pub use crate::deprecated::cli::*;
 pub use node_config::parse_arguments;
 pub use run::run;
 

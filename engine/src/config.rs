@@ -41,9 +41,6 @@ use piccolo_schema::limits::VOTERS_MAX;
 use piccolo_store::Policy;
 use piccolo_wal::DiskSettings;
 
-pub use crate::deprecated::settings::{
-    AddedSettings, ServeFlags, Settings, StartFlags, TlsSettings,
-};
 pub(crate) use addresses::{ADMIN_PORT, AdvertisedHosts};
 pub(crate) use container::ContainerLimits;
 pub use error::ConfigError;

@@ -36,7 +36,6 @@ mod wal_fsync;
 mod wal_thread;
 mod worker;
 
-pub use crate::deprecated::settings::{check_files, serve, serve_with_added};
 pub(crate) use error::NodeError;
 pub use error::ServeError;
 pub(crate) use fs_directory::FsDirectory;

@@ -8,9 +8,6 @@
 pub mod admin;
 pub mod cli;
 pub mod config;
-mod deprecated;
 mod exposure;
 pub mod io;
 mod tls;
-
-pub use crate::deprecated::root::*;

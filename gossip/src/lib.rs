@@ -16,7 +16,6 @@ mod action;
 mod bootstrap;
 mod cluster_conflicts;
 mod config;
-mod deprecated;
 mod failure_detector;
 mod gossip;
 mod member;
@@ -33,18 +32,15 @@ mod table;
 mod takeovers;
 mod timers;
 
-pub use crate::deprecated::root::*;
 pub use action::{Action, Event, Fatal};
 pub use config::{Config, ConfigError};
 pub use gossip::{Gossip, Me, RemoveError, Start};
 pub use member::{Member, State, TextFault, check_name, check_zone};
-#[doc(hidden)]
 pub use mismatch::{Mismatch, PasswordMatch, Refused};
 pub use protocol::auth::{AUTH_BYTES, AuthFault, KeyFault, Keys};
 pub use protocol::clock::ClockReading;
 pub use protocol::home::HomeReport;
 pub use protocol::hot_slots::{HotSlotReport, SlotList};
-#[doc(hidden)]
 pub use protocol::leave::{LeaveAction, LeaveAnswer, LeaveMessage, LeaveRequest, LeaveResult};
 pub use protocol::message::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
 pub use protocol::node_report::NodeReport;

@@ -106,7 +106,6 @@ impl Member {
     }
 
     /// Whether it was started with `--cache`.
-    #[doc(hidden)]
     pub const fn is_cache(&self) -> bool {
         features::has(self.features, features::CACHE)
     }

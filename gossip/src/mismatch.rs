@@ -11,7 +11,6 @@ use piccolo_schema::time::Moment;
 use crate::protocol::credentials::PasswordKeys;
 
 /// Why another node and this one refuse each other. The text lacks its subject, the other node.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Mismatch {
     /// Their cluster names differ.
@@ -34,7 +33,6 @@ pub enum Mismatch {
 }
 
 /// The refusal that has stopped a node.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("this node is refused by the member at {by}, which {mismatch}")]
 pub struct Refused {
@@ -45,7 +43,6 @@ pub struct Refused {
 }
 
 /// How the passwords that a member accepts compare with those of this node.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PasswordMatch {
     /// The member has a password. If this node has any, they share one.

@@ -40,7 +40,6 @@ mod transfer;
 #[cfg(test)]
 mod tests;
 
-pub use crate::deprecated::group::*;
 pub use disk::{DiskMode, FsyncPoint};
 pub use effect::{Effect, Lane};
 pub use lease::LeaseGrants;

@@ -8,12 +8,10 @@
 #![forbid(unsafe_code)]
 
 mod assignment;
-mod deprecated;
 pub mod group;
 pub mod placement;
 mod share;
 pub mod stable_hash;
-#[doc(hidden)]
 pub mod teams;
 pub mod token;
 pub mod workers;

@@ -92,7 +92,6 @@ impl Placement {
     /// # Panics
     ///
     /// As [`Self::new`].
-    #[doc(hidden)]
     pub fn with_teams(
         candidates: &[Candidate],
         replicas: usize,
@@ -297,7 +296,6 @@ impl Placement {
     }
 
     /// The team of each candidate that takes slots; empty without teams.
-    #[doc(hidden)]
     pub fn teams(&self) -> &Teams {
         &self.teams
     }
@@ -346,7 +344,6 @@ impl<'a> Member<'a> {
 
 /// The most slots that [`Placement::new`] gives each candidate, whatever their names. It is far
 /// cheaper than a placement. No candidate may have weight zero.
-#[doc(hidden)]
 pub fn slot_caps(candidates: &[Candidate], replicas: usize) -> Vec<u64> {
     let workers = Workers::new();
     let members: Vec<_> = candidates.iter().map(|it| Member::of(it, &workers)).collect();

@@ -5,7 +5,6 @@ use crate::peer_capnp::{room_answer, room_request};
 
 /// Why a node is to get a replica. It decides how much of its memory the node may use for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Purpose {
     /// Repair or rebalancing.
     Placement,
@@ -17,7 +16,6 @@ pub enum Purpose {
 
 /// Asks a node to reserve memory for a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct RoomRequest {
     /// Why the node is to get the replica.
     pub purpose: Purpose,
@@ -33,7 +31,6 @@ pub struct RoomRequest {
 
 /// The answer to a [`RoomRequest`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum RoomAnswer {
     /// The memory is reserved, and this many bytes remain for other replicas.
     Granted(u64),

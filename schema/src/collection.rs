@@ -6,7 +6,6 @@ mod collection_type;
 mod field_expiry;
 mod page_cursor;
 
-pub use crate::deprecated::collection::*;
 pub use chunk::Chunk;
 pub use collection_type::CollectionType;
 pub use page_cursor::PageCursor;

@@ -36,7 +36,6 @@ pub struct ChecksumCursor {
 
 /// The content of a comparison message.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Comparison {
     /// Leader to follower: requests [`Self::Base`] again.
     BaseQuery,

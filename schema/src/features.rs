@@ -8,8 +8,6 @@
 //! There are only 64 bits, so all capabilities that a release adds share one: declare a capability
 //! as a name for that bit. Only a state in which nodes of one release differ gets a bit of its own.
 
-pub use crate::deprecated::features::*;
-
 /// The node keeps its entries in a data directory across restarts.
 pub const DATA_DIRECTORY: u64 = 1;
 
@@ -182,19 +180,15 @@ pub const SCRIPT_REFUSALS: u64 = RELEASE_0_5;
 pub const MODULE_TYPES: u64 = RELEASE_0_5;
 
 /// The node has the capabilities that release 0.6.0 adds.
-#[doc(hidden)]
 pub const RELEASE_0_6: u64 = 1 << 57;
 
 /// The node was started with `--cache`. Either all members of a cluster have this bit, or none.
-#[doc(hidden)]
 pub const CACHE: u64 = 1 << 58;
 
 /// The node has the capabilities that release 0.7.0 adds.
-#[doc(hidden)]
 pub const RELEASE_0_7: u64 = 1 << 59;
 
 /// The node has the capabilities that release 0.8.0 adds.
-#[doc(hidden)]
 pub const RELEASE_0_8: u64 = 1 << 60;
 
 /// The feature bits that every node of this build has, whatever its settings and history.

@@ -56,7 +56,6 @@ impl NodeId {
     }
 
     /// This random id, changed so that it refers to the same predecessor as `other`.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_predecessor_of(self, other: Self) -> Self {
         Self(self.0 & !Self::PREDECESSOR_NODE_ID_MASK | other.0 & Self::PREDECESSOR_NODE_ID_MASK)

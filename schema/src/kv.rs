@@ -20,10 +20,8 @@ mod tests;
 mod write;
 
 pub use batch::{ReplyBatch, RequestBatch};
-#[doc(hidden)]
 pub use read::read_welcome_cluster_name;
 pub use read::{Extent, Malformed, extent, read, read_from, read_hello_user, read_in, read_keys};
-#[doc(hidden)]
 pub use write::write_named_welcome;
 pub use write::{
     write_hello, write_hello_as, write_refusal, write_reply, write_request, write_welcome,

@@ -23,15 +23,12 @@
 #![forbid(unsafe_code)]
 
 pub mod admission;
-mod aliases;
 pub mod arena;
 pub mod collection;
 pub mod comparison;
 pub mod database;
-mod deprecated;
 pub mod features;
 pub mod framing;
-#[doc(hidden)]
 pub mod identity;
 pub mod ids;
 pub mod key;
@@ -73,5 +70,4 @@ pub mod generated {
 }
 
 // The generated code names its siblings by these paths.
-#[doc(hidden)]
 pub use generated::{gossip_capnp, kv_capnp, peer_capnp};

@@ -1,7 +1,5 @@
 //! Size limits of everything on the wire, with their reasons.
 
-pub use crate::deprecated::limits::*;
-
 /// The maximum key length. Redis allows 512 MiB, which is not used in practice, and a key is copied
 /// more often than a value.
 pub const KEY_BYTES_MAX: usize = 64 << 10;

@@ -4,7 +4,6 @@
 //! and only the replies to its requests come back. [`Batch`] collects the messages of one turn of a
 //! shard, and [`read()`] decodes a frame without copying bodies.
 
-#[doc(hidden)]
 pub mod clock;
 mod merge;
 mod packed;
@@ -104,7 +103,6 @@ pub struct Request<'a> {
 
 /// When the receiver of a [`Request`] may still start it, however late it arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[doc(hidden)]
 pub struct Validity {
     /// The last term of the slot in which it may start. Term 0 means that neither limit applies.
     pub term: Term,
@@ -125,7 +123,6 @@ pub enum Outcome<'a> {
 
 /// Who wrote the reply in an [`Outcome::Done`]. A script can return the text of any error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum ReplySource {
     /// The sender does not say, as releases up to 0.3.0 do not.
     #[default]
@@ -138,7 +135,6 @@ pub enum ReplySource {
 
 /// The fields of a message for which [`Item`], a released type, has no place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Additions {
     /// Of an [`Item::Slot`].
     pub disk: DiskInfo,
@@ -149,7 +145,6 @@ pub struct Additions {
     /// Of an [`Item::Request`]: its command is for a follower with a read permit.
     pub is_follower_read: bool,
     /// Of an [`Item::Request`].
-    #[doc(hidden)]
     pub validity: Validity,
 }
 

@@ -32,7 +32,6 @@ pub struct Locator {
 
 /// Why the text of a setting is invalid.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SettingError {
     /// This pattern is invalid, for this reason.
     #[error("{0:?} {1}: write patterns such as {{jobs:*}}: with commas between them, or none")]

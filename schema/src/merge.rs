@@ -14,7 +14,6 @@ const TAG: u8 = b'M';
 
 /// A request of a merge.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct MergeRequest {
     /// The random id of the restore.
     pub id: u64,
@@ -24,7 +23,6 @@ pub struct MergeRequest {
 
 /// What a [`MergeRequest`] asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum MergeStep {
     /// Applies a part of the slot's records to staging tables, which clients cannot see.
     Stage {

@@ -10,7 +10,6 @@ use crate::time::UnixMillis;
 
 /// Accompanies the time of the last stored changes, and may be repeated.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct RecorderReport {
     /// The times since the last report that cannot be restored. A recorder's first gap starts at 0.
     pub gaps: Vec<Range<UnixMillis>>,

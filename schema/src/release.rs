@@ -13,7 +13,6 @@ pub const BITS_OF_0_4: u64 = 0x009d_7f37_efff_ffff;
 
 /// What an earlier release can read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct Release {
     /// Its major and minor version.
     pub version: (u16, u16),

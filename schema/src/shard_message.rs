@@ -1,18 +1,13 @@
 //! The requests between shards, and their answers. Each new request is a variant here, unless it
 //! borrows its commands, as the steps of batches do.
 
-#[doc(hidden)]
 pub mod batch_step;
 mod blocked_clients;
-#[doc(hidden)]
 pub mod cache;
-#[doc(hidden)]
 pub mod channel_name;
-#[doc(hidden)]
 pub mod code;
 mod commit_step;
 mod permits;
-#[doc(hidden)]
 pub mod shard_sweep;
 mod slot_query;
 mod transfer;
@@ -31,7 +26,6 @@ pub use blocked_clients::BlockedClients;
 use cache::{CacheReport, LostSlots, read_nodes, write_nodes};
 use channel_name::ChannelName;
 use code::CodeMessage;
-#[doc(hidden)]
 pub use commit_step::ValuePage;
 pub use commit_step::{AttemptBytes, CommitStep};
 pub use permits::{Permit, PermitGrant, PermitRequest};
@@ -39,7 +33,6 @@ use shard_sweep::{ShardSweep, SweptSlots};
 pub use slot_query::{Question, SlotAnswers, SlotQuery};
 use slot_query::{read_slots, write_slots};
 pub use transfer::{Selection, Transfer, ValuePart, ValueRead};
-#[doc(hidden)]
 pub use watched_keys::WatchedKeys;
 
 /// Enough for most messages. The default would clear 8 KiB for each.
@@ -50,7 +43,6 @@ const TAG: &[u8] = b"*capnp\r\n";
 
 /// A request for the leader of a slot or for one particular shard, or the answer to one.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum ShardMessage {
     /// The restore with this id is complete, so the slot's marker may expire soon.
     EndRestore(u64),
@@ -96,34 +88,24 @@ pub enum ShardMessage {
     /// Issues or revokes read permits. It has no answer.
     PermitGrant(PermitGrant),
     /// The sender's write with this id must not start any more. The answer is the error `UNKNOWN`.
-    #[doc(hidden)]
     CancelRequest(u64),
     /// The WATCH records of the request's slot, for its next leader. It has no answer.
-    #[doc(hidden)]
     WatchedKeys(WatchedKeys),
     /// Counts or lists the keys in a set of slots of one shard.
-    #[doc(hidden)]
     Sweep(ShardSweep),
     /// The answer to `Sweep`.
-    #[doc(hidden)]
     Swept(SweptSlots),
     /// The sender has added its subscriptions to a directory slot that was recreated in this era.
-    #[doc(hidden)]
     EndResubscription(Era),
     /// The answer to `EndResubscription`: false if lookups may have omitted the sender meanwhile.
-    #[doc(hidden)]
     ResubscriptionEnded(bool),
     /// About a cache node's copy of the libraries and scripts.
-    #[doc(hidden)]
     Code(CodeMessage),
     /// The state of a cache's node. The answer is the state of the receiver.
-    #[doc(hidden)]
     CacheReport(Box<CacheReport>),
     /// Asks which of these slots of a cache the receiver lacks, and answers that.
-    #[doc(hidden)]
     LostSlots(LostSlots),
     /// Asks a shard whether the setting `read-only` is in force.
-    #[doc(hidden)]
     CheckReadOnly {
         /// The timestamp of the setting, in Unix milliseconds.
         changed_at: u64,
@@ -134,10 +116,8 @@ pub enum ShardMessage {
     },
     /// The answer to `CheckReadOnly`: a bitmap of the led slots with a durable marker. `None` if
     /// the shard has another setting, or unfinished writes.
-    #[doc(hidden)]
     MarkedSlots(Option<Vec<u8>>),
     /// The receiver's subscribers may have missed messages. It is answered like `MISSED`.
-    #[doc(hidden)]
     MissedMessages {
         /// The channels of the messages.
         channels: Vec<ChannelName>,
@@ -145,19 +125,15 @@ pub enum ShardMessage {
         age: Duration,
     },
     /// As `MissedMessages`, for keyspace notifications of this age.
-    #[doc(hidden)]
     MissedEvents(Duration),
     /// Another answer to `CheckReadOnly`: those absent members that may hold elements which were
     /// popped in the shard's slots.
-    #[doc(hidden)]
     PopHolders(Vec<NodeId>),
     /// Asks a shard to wait for the commands that began before their clients were closed, paused or
     /// given other permissions. After a change of users, it lists the nodes that are asked. The
     /// writes that other nodes have sent so far must then not start.
-    #[doc(hidden)]
     Quiesce(Vec<NodeId>),
     /// The answer to `Quiesce`: whether those commands have ended in time.
-    #[doc(hidden)]
     Quiesced(bool),
 }
 

@@ -121,7 +121,6 @@ impl Body {
 /// What a [`SlotMessage`] carries besides its [`Body`] for the sake of replicas with disks. Nodes
 /// without [`DURABLE_VOTERS`](crate::features::DURABLE_VOTERS) neither send nor read it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-#[non_exhaustive]
 pub enum DiskInfo {
     /// Nothing. An acknowledgement then counts as durable: its sender never votes after a restart.
     #[default]

@@ -9,13 +9,10 @@ use std::time::Duration;
 use crate::collection::Kind;
 use crate::database::Database;
 
-pub use crate::deprecated::watch::*;
-
 /// The maximum length of a value that is sent along with its change.
 pub const TOLD_VALUE_BYTES_MAX: usize = 4 << 10;
 
 /// The longest time for which a node holds a poll that may wait for a change.
-#[doc(hidden)]
 pub const POLL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A request to every shard of a node for its new changes.

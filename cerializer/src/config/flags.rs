@@ -17,7 +17,6 @@ use super::SecuritySettings;
 #[derive(Parser, Debug, Clone, Default, PartialEq, Eq)]
 #[command(name = "cerializer", version, about = "REST and JSON gateway for Piccolo")]
 #[command(max_term_width = piccolo_program::manual::HELP_COLUMNS_MAX)]
-#[non_exhaustive]
 pub struct CommandLine {
     /// All other flags.
     #[command(flatten)]

@@ -16,8 +16,6 @@ use std::time::Duration;
 use crate::clock::Clock;
 use crate::config::Config;
 
-pub use crate::deprecated::front_activity::*;
-
 /// How long a lingering close reads and discards the client's input. Closing a socket with unread
 /// input resets it, and the client may lose the response (RFC 9112, 9.6).
 const LINGERING_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -17,8 +17,6 @@ use crate::http::resource::Resource;
 use crate::upstream::answer::Failure;
 use crate::upstream::cluster::Cluster;
 
-pub use crate::deprecated::front_metrics::*;
-
 /// In seconds. They start at 10 us, since in-memory reads are fast; the default is from 5 ms.
 const DURATION_BUCKETS_SECONDS: [f64; 16] = [
     0.000_01, 0.000_025, 0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025,

@@ -3,8 +3,6 @@
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use piccolo_http::{bearer, percent, query};
 
-pub use crate::deprecated::http_bearer::*;
-
 /// Whether `headers` have exactly one `Authorization`, which carries `token`.
 pub fn carries(headers: &HeaderMap, token: &str) -> bool {
     let mut lines = headers.get_all(AUTHORIZATION).iter();

@@ -13,8 +13,6 @@ use super::json::{self, AtMost, Binary};
 use super::problem::Problem;
 use super::{base64, item};
 
-pub use crate::deprecated::http_collection::*;
-
 /// Maximum length of a line: a node's longest page, in base64.
 pub const LINE_BYTES_MAX: usize = 32 << 20;
 /// Maximum elements per line.

@@ -11,8 +11,6 @@ use super::problem::{Kind, Problem};
 use super::reply::{self, Reply};
 use super::{host, query};
 
-pub use crate::deprecated::http_cors::*;
-
 /// The wildcard origin.
 pub const ANY: &str = "*";
 

@@ -4,8 +4,6 @@ use serde::Serialize;
 
 use super::{base64, meta, tag};
 
-pub use crate::deprecated::http_envelope::*;
-
 /// The metadata of an entry.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct EntryMeta<'a> {

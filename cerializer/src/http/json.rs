@@ -11,8 +11,6 @@ use serde::{Deserialize, Deserializer};
 use super::base64;
 use super::problem::{Kind, Problem};
 
-pub use crate::deprecated::http_json::*;
-
 /// The BOM that some programs write at the start of a UTF-8 file.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 

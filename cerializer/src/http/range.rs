@@ -7,8 +7,6 @@ use hyper::header::{HeaderMap, HeaderValue, IF_RANGE, RANGE};
 use super::problem::Problem;
 use super::tag;
 
-pub use crate::deprecated::http_range::*;
-
 /// The requested range, before the length of the value is known.
 #[derive(Debug)]
 pub struct RequestedRange {

@@ -8,8 +8,6 @@ use hyper::body::{Frame, SizeHint};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
 
-pub use crate::deprecated::http_reply::*;
-
 /// An HTTP response.
 pub type Reply = Response<Body>;
 

@@ -11,7 +11,6 @@ pub(super) const CHANNEL_PREFIX: &str = "/v1/channels/";
 
 /// The target of a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub enum Resource {
     /// Any path other than those below, including an unknown one.
     Route(Route),
@@ -30,13 +29,10 @@ pub enum Resource {
     /// `/v1/json/{key}`
     Document,
     /// `/subscribe/{name}`: subscribes to channels, as Upstash's clients do.
-    #[doc(hidden)]
     UpstashChannels,
     /// `/psubscribe/{name}`: the same for patterns.
-    #[doc(hidden)]
     UpstashPatterns,
     /// `/openapi-short.json`
-    #[doc(hidden)]
     ShortOpenApi,
 }
 

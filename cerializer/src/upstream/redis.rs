@@ -20,8 +20,6 @@ use super::transport::{poll_receive, send_available};
 use crate::credentials::Credentials;
 use crate::resp::{self, Commands, Token};
 
-pub use crate::deprecated::upstream_redis::*;
-
 /// Buffer space reserved for each read; most replies are short.
 const READ_BUFFER_BYTES: usize = 4 << 10;
 

@@ -13,8 +13,6 @@ use super::answer::Failure;
 use super::connector::{Connector, connect_tcp};
 use crate::key::Key;
 
-pub use crate::deprecated::upstream_socket::*;
-
 /// Bytes per read: the answers to many small requests, or one chunk of a large value.
 pub const READ_BYTES: usize = 64 << 10;
 

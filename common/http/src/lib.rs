@@ -14,7 +14,6 @@
 #![forbid(unsafe_code)]
 
 pub mod bearer;
-#[doc(hidden)]
 pub mod gzip;
 pub mod host;
 pub mod percent;

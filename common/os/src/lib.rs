@@ -14,7 +14,6 @@ mod portable;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use directory::sync_directory;
 pub use libc_calls::{ResourceUsage, set_writable_only_when_sent};
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
@@ -26,5 +25,4 @@ pub use selected::{
     allowed_cores, create_unnamed_file, delay_acks, drop_cached_pages, link_unnamed_file, memory,
     read_proc, set_affinity, set_user_timeout, thread_id, unix_address,
 };
-#[doc(hidden)]
 pub use selected::{set_batch_scheduling, sync_all, sync_data};

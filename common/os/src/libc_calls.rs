@@ -30,7 +30,6 @@ pub fn set_writable_only_when_sent(socket: impl AsFd) -> io::Result<()> {
 
 /// What a process can learn about itself without `/proc`.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct ResourceUsage {
     /// CPU time in user mode.
     pub user_time: Duration,

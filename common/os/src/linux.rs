@@ -43,7 +43,6 @@ const DESCRIPTORS: &str = "/proc/self/fd";
 ///
 /// # Errors
 /// Those of `fsync`.
-#[doc(hidden)]
 #[allow(clippy::disallowed_methods, reason = "Linux needs no fallback")]
 pub fn sync_all(file: &File) -> io::Result<()> {
     file.sync_all()
@@ -53,7 +52,6 @@ pub fn sync_all(file: &File) -> io::Result<()> {
 ///
 /// # Errors
 /// Those of `fdatasync`.
-#[doc(hidden)]
 #[allow(clippy::disallowed_methods, reason = "Linux needs no fallback")]
 pub fn sync_data(file: &File) -> io::Result<()> {
     file.sync_data()

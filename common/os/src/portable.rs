@@ -30,14 +30,12 @@ pub const SEND_FLAGS: SendFlags = SendFlags::empty();
 pub const BAD_METADATA_ERRNO: Errno = Errno::IO;
 
 /// On macOS this is `F_FULLFSYNC`, or `fsync` on a volume that lacks it, such as an SMB share.
-#[doc(hidden)]
 #[allow(clippy::disallowed_methods, reason = "this adds the fallback")]
 pub fn sync_all(file: &File) -> io::Result<()> {
     file.sync_all().or_else(|error| fsync_if_unsupported(file, error))
 }
 
 /// macOS has no cheaper call than that of [`sync_all`].
-#[doc(hidden)]
 pub fn sync_data(file: &File) -> io::Result<()> {
     sync_all(file)
 }
@@ -94,7 +92,6 @@ pub fn set_affinity(_thread: Pid, _cores: &[usize]) -> io::Result<()> {
 }
 
 /// Always fails.
-#[doc(hidden)]
 pub fn set_batch_scheduling(_thread: Pid, _is_batch: bool) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }

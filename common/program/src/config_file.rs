@@ -11,8 +11,6 @@ use toml::{Table, Value};
 use crate::exit::one_line;
 use crate::logger::LogFormat;
 
-pub use crate::deprecated::config_file::*;
-
 /// Maximum size of a configuration file: far above the longest list of nodes, but small enough to
 /// be harmless if `--config` names the wrong file.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;

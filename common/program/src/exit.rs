@@ -6,8 +6,6 @@ use std::process::ExitCode;
 use crate::logger;
 use crate::text::escaped;
 
-pub use crate::deprecated::exit::*;
-
 /// Exit code for a usage error.
 pub const USAGE: u8 = 2;
 

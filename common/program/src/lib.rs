@@ -16,13 +16,11 @@
 pub mod audit;
 pub mod byte_count;
 pub mod config_file;
-mod deprecated;
 pub mod exit;
 pub mod logger;
 pub mod manual;
 pub mod open_files;
 pub mod proc_stat;
-#[doc(hidden)]
 pub mod process_list;
 pub mod text;
 pub mod value;

@@ -4,7 +4,6 @@ use std::str::FromStr;
 
 /// A numeric field, with its number in proc(5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StatField {
     /// The process or thread id.
     Id = 1,

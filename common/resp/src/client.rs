@@ -16,7 +16,6 @@ pub use commands::{Commands, encode};
 pub use document_error::DocumentError;
 pub use error::{Cause, ServerError, abort_cause, error_text, split_code};
 pub use handshake::Handshake;
-#[doc(hidden)]
 pub use identity::{IdentityQuery, IdentityStep};
 pub use incoming::Incoming;
 pub use session::{ReplyScanner, Session, SessionError};

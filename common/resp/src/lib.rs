@@ -3,7 +3,6 @@
 #![forbid(unsafe_code)]
 
 pub mod client;
-mod deprecated;
 pub mod double;
 pub mod inline;
 pub mod number;

@@ -41,7 +41,6 @@ impl Credentials {
     /// # Errors
     ///
     /// If the program's own certificate has that version.
-    #[doc(hidden)]
     pub fn check_version(&self) -> Result<(), Error> {
         match &self.identity {
             Some(identity) if identity.leaf().is_version_1 => {
@@ -53,7 +52,6 @@ impl Credentials {
     }
 
     /// A copy whose configurations allow only `suites`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_suites(&self, suites: Suites) -> Self {
         Self { identity: self.identity.clone(), ca: self.ca.clone(), suites }

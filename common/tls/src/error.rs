@@ -39,7 +39,6 @@ pub enum Error {
     #[error("nodes would refuse --tls-cert, which {UNSUPPORTED_SIGNATURE}")]
     UnsupportedSignature,
     /// A list of versions or suites is unusable.
-    #[doc(hidden)]
     #[error("{0}")]
     List(BadList),
 }

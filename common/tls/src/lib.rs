@@ -33,7 +33,6 @@ mod pem;
 mod reload;
 pub mod session;
 mod settings;
-#[doc(hidden)]
 pub mod suites;
 #[cfg(test)]
 mod tests;

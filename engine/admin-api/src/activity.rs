@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// The whole reply. Fields that an older node does not send are empty.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ClusterActivity {
     /// The fields of release 0.3.0.
     #[serde(flatten)]
@@ -25,7 +24,6 @@ pub struct ClusterActivity {
 
 /// How much of a node's work involves other nodes and zones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TrafficCounts {
     /// Its clients' reads of the kinds that a follower can serve.
     pub reads: u64,
@@ -89,7 +87,6 @@ pub struct HotKeyStatus {
 
 /// A slot that is accessed often.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct HotSlotStatus {
     /// Its number.
     pub slot: u16,

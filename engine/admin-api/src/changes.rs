@@ -119,7 +119,6 @@ impl Changes {
 
 impl ExtendedClusterReply {
     /// The reported changes, or as much as the reply of an older release shows of them.
-    #[doc(hidden)]
     pub fn changes(&self, members: &[DetailedMember]) -> Changes {
         let has = |state| members.iter().any(|it| it.status.state == state);
         // Release 0.6.0, the first with `held`, counts the slots whose commands have waited long.

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// A member whose system clock differs from cluster time. It displays as advice for an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WrongClock {
     /// The member's name.
     pub name: String,

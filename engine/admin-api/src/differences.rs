@@ -21,7 +21,6 @@ const LISTED_MAX: usize = 3;
 
 /// A setting that should be equal on all nodes, but is not.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Difference {
     /// The flag without its dashes, or [`VERSION`].
     pub name: String,

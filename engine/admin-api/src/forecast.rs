@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// What to do if a slot that cannot be split fills a node.
-#[doc(hidden)]
 pub const SPREADING_ADVICE: &str =
     "raise --max-memory, or spread the keys (docs/operations/spreading.md)";
 
 /// The reply of `GET /v1/cluster/forecast`: the cluster after a leave or a change of `placement`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LeaveForecast {
     /// The members that would leave, including those that are leaving already.
     pub leaving: Vec<String>,
@@ -22,18 +20,15 @@ pub struct LeaveForecast {
     /// What the cluster would lose, although the leave is allowed.
     pub warnings: Vec<String>,
     /// The share of all replicas that would be copied to other nodes, rounded up.
-    #[doc(hidden)]
     #[serde(default)]
     pub copied_percent: u32,
     /// An estimate of their size.
-    #[doc(hidden)]
     #[serde(default)]
     pub copied_bytes: u64,
 }
 
 /// The memory of a node before and after a leave.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodeForecast {
     /// Its stable name.
     pub name: String,
@@ -47,7 +42,6 @@ pub struct NodeForecast {
 
 /// Whether the cluster would survive one more failure.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Survival {
     /// The worst loss of one node.
     pub node: Loss,
@@ -60,7 +54,6 @@ pub struct Survival {
 
 /// The effect of losing a node, a worker or a zone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Loss {
     /// Whether every slot would be served. Release 0.7.0 does not report it.
     #[serde(default)]
@@ -82,7 +75,6 @@ pub struct Loss {
 }
 
 /// The fewest further nodes that would let the cluster hold noticeably more data.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Growth {
     /// Their number; 0 if more nodes do not help.

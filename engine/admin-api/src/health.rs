@@ -36,7 +36,6 @@ pub struct MovesReply {
 }
 
 /// A [`MovesReply`] and the fields that were added to its JSON later.
-#[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ExtendedMovesReply {
     /// The fields that every release has.
@@ -48,7 +47,6 @@ pub struct ExtendedMovesReply {
 }
 
 /// The replicas that are still to be copied to available nodes.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingReplicas {
     /// Their number.
@@ -109,7 +107,6 @@ pub struct ClusterReply {
 /// A [`ClusterReply`] and the fields that were added to its JSON later. Users of the released
 /// library may build that struct with a literal, which a new field would break.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ExtendedClusterReply {
     /// The fields that every release has.
     #[serde(flatten)]
@@ -160,25 +157,20 @@ pub struct ExtendedClusterReply {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hints: Vec<String>,
     /// What each live member holds, by name. Releases up to 0.5.0 do not report it.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub held: BTreeMap<String, HeldReplicas>,
     /// The nodes to add for more capacity. It does not affect the grade.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub growth: Option<Growth>,
     /// Present if the cluster runs with `--cache`.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheStatus>,
     /// What tells a routine change from a fault. Releases up to 0.6.0 do not report it.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<Changes>,
 }
 
 /// The replicas on one node, whether it leads or follows.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldReplicas {
     /// Their number.
@@ -215,7 +207,6 @@ impl ExtendedClusterReply {
     }
 
     /// Whether memory is short enough for the nodes that would add capacity to matter.
-    #[doc(hidden)]
     pub fn is_capacity_low(&self) -> bool {
         let is_filling = |node: &NodeHealth| {
             let percent = node.memory_used_bytes.saturating_mul(100);

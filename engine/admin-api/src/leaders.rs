@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// Why a slot's first owner on the ring should not lead it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum HandoverReason {
     /// Its disk is full, failing or hanging.
     Disk,
@@ -30,7 +29,6 @@ pub enum HandoverReason {
 
 /// The slots that one node leaves to other leaders for one reason. It displays as that reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Handover {
     /// The name of the slots' first owner on the ring.
     pub from: String,
@@ -66,7 +64,6 @@ impl fmt::Display for Handover {
 /// Why leaders have gathered. The numbers are those in a node's report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum HomeReason {
     /// The node receives most commands.
     Clients = 1,
@@ -100,7 +97,6 @@ impl fmt::Display for HomeReason {
 
 /// The node that should lead all slots that it holds. It displays as the state of the leaders.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Home {
     /// Its name.
     pub node: String,

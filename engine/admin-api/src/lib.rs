@@ -19,19 +19,14 @@
 #![forbid(unsafe_code)]
 
 pub mod activity;
-#[doc(hidden)]
 pub mod cache;
-#[doc(hidden)]
 pub mod changes;
 pub mod clock;
-mod deprecated;
 pub mod differences;
 pub mod forecast;
 pub mod health;
-#[doc(hidden)]
 pub mod identity;
 pub mod leaders;
-#[doc(hidden)]
 pub mod leave;
 pub mod locator;
 pub mod recovery;

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// The settings that were fixed when the cluster was created.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LocatorStatus {
     /// The patterns of `--key-groups`.
     pub key_groups: Vec<String>,
@@ -16,7 +15,6 @@ pub struct LocatorStatus {
 
 impl LocatorStatus {
     /// Whether these are the settings of a cluster that was created without either flag.
-    #[doc(hidden)]
     pub fn is_default(&self) -> bool {
         self.single_slot_databases.is_empty()
             && KeyGroups::for_job_queues().patterns().eq(&self.key_groups)
@@ -34,7 +32,6 @@ impl LocatorStatus {
 
 /// The total size of the databases of `--single-slot-databases`, which share one slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SharedSlot {
     /// Name of the node that leads the slot.
     pub leader: String,

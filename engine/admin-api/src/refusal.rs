@@ -6,7 +6,6 @@ use crate::verdict::{Finding, Grade, Verdict, first_few};
 
 /// A node that does not get the name of a durable voter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RefusedNode {
     /// The name that it asks for.
     pub name: String,

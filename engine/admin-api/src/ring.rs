@@ -18,7 +18,6 @@ pub struct RingReply {
 }
 
 /// A [`RingReply`], and the fields that were added after that type was released.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtendedRingReply {
     /// The released fields.
@@ -46,7 +45,6 @@ pub struct LocateReply {
 
 /// A [`LocateReply`], and the fields that were added after that type was released.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ExtendedLocateReply {
     /// The released fields.
     #[serde(flatten)]

@@ -14,7 +14,6 @@ const READ_ONLY: &str =
 
 /// Why clients should use another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Unavailable {
     /// The node replays its WAL.
     Replaying,
@@ -50,7 +49,6 @@ impl Unavailable {
 /// What the counts of led slots do not show. All is zero in the reply of an older node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ServiceStatus {
     /// Slots whose writes fail because no node can hold a second replica.
     pub slots_read_only: u32,
@@ -76,22 +74,17 @@ pub struct ServiceStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub client_limit_warnings: Vec<String>,
     /// The setting `read-only` is on.
-    #[doc(hidden)]
     pub is_read_only: bool,
     /// While it is on: the live members that are too old to obey it.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignoring_read_only: Vec<String>,
     /// The live members of releases before 0.7.0, whose links the node refuses.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignoring_teams: Vec<String>,
     /// A new node accepts no replica until an absent member's grace period ends.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_grace_period: bool,
     /// The members that have found in the last 10 minutes that acknowledged writes may be lost.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_writes: Vec<String>,
 }

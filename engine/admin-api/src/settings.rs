@@ -12,7 +12,6 @@ pub use table::{FIRST_HEADINGS, backed_up_names, config_row, restored_names, row
 
 /// The reply of `GET /v1/cluster/settings`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SettingsReply {
     /// Sorted by name.
     pub settings: Vec<SettingStatus>,
@@ -22,7 +21,6 @@ pub struct SettingsReply {
 
 /// One setting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SettingStatus {
     /// Its name in CONFIG GET.
     pub name: String,
@@ -41,7 +39,6 @@ impl SettingStatus {
 
 /// The progress of one change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ChangeStatus {
     /// Counts the changes since the node has started.
     pub id: u64,

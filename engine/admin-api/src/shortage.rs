@@ -12,7 +12,6 @@ const NAMES_MAX: usize = 8;
 
 /// What a cluster lacks to place its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Shortage {
     /// The nodes that have refused replicas.
     pub nodes: Vec<NodeWithoutRoom>,
@@ -22,7 +21,6 @@ pub struct Shortage {
 
 /// A node that has no room for some of the replicas that the ring assigns to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodeWithoutRoom {
     /// Its name.
     pub name: String,

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// Why a node counts as slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum SlowCause {
     /// Its heartbeats are lost or late.
     Network = 1,
@@ -31,7 +30,6 @@ impl SlowCause {
 
 /// A member that is much slower than the others. It displays as advice for an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SlowNode {
     /// The member's name.
     pub name: String,

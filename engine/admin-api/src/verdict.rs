@@ -36,7 +36,6 @@ const LINKS_PER_FINDING_MAX: usize = 8;
 const REPETITIONS_MAX: usize = 3;
 
 /// What a user of Redis would not expect of two replicas: one of them is no majority.
-#[doc(hidden)]
 pub const TWO_REPLICAS_WARNING: &str = "two replicas have no failover: after a crash, slots fail \
     until that node returns or is removed; use 3 replicas, or --cache for a cache";
 
@@ -101,7 +100,6 @@ impl ExtendedClusterReply {
     }
 
     /// As [`Self::verdict`], but tells restarts from leaves, and retired members from dead ones.
-    #[doc(hidden)]
     pub fn detailed_verdict(&self, members: &[DetailedMember], changes: Changes) -> Verdict {
         let nodes_help = self.growth.as_ref().is_none_or(|growth| growth.nodes > 0);
         let situation = Situation {

@@ -59,7 +59,6 @@ enum Action {
 
 /// Why the command has failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConfigError {
     /// An argument is wrong.
     #[error("{0}")]

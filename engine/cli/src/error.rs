@@ -15,7 +15,6 @@ use crate::transfer::error::ImportError;
 
 /// Why a command failed. Each message is one line for the user.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CliError {
     /// A data directory cannot be read or written.
     #[error("{}: {error}", .path.display())]
@@ -309,7 +308,6 @@ pub enum CliError {
         errors: Vec<String>,
     },
     /// The node that should pass a leave on lacks the route.
-    #[doc(hidden)]
     #[error(
         "the node at {address} runs 0.6.0 or earlier, which passes no leave on: ask a newer node, \
          or run `piccolo leave ADDR` with the admin address of the node that should leave"
@@ -319,7 +317,6 @@ pub enum CliError {
         address: String,
     },
     /// No node has reported the progress of a named member for a long time.
-    #[doc(hidden)]
     #[error(
         "{name} is not known to have left: keep its data, and repeat the command at another node \
          ({cause})"
@@ -331,7 +328,6 @@ pub enum CliError {
         cause: Box<Self>,
     },
     /// A member that `piccolo recover` would remove answers.
-    #[doc(hidden)]
     #[error(
         "nothing was recovered: {name} is running, and answers at {address}; see `piccolo status` \
          there, and repair the network between the nodes, or stop {name} if it is to be removed"
@@ -343,7 +339,6 @@ pub enum CliError {
         address: SocketAddr,
     },
     /// A node that cannot be identified answers at the address of such a member.
-    #[doc(hidden)]
     #[error(
         "nothing was recovered: a node of 0.6.0 or earlier answers at {address}, and may be \
          {name}; see `piccolo status` there, and if it is another node, run `piccolo remove \
@@ -356,7 +351,6 @@ pub enum CliError {
         address: SocketAddr,
     },
     /// All running members should leave.
-    #[doc(hidden)]
     #[error("no node would remain to hold the keys: add a node, or stop the nodes with SIGTERM")]
     NoNodeWouldRemain,
 }

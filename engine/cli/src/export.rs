@@ -6,7 +6,6 @@
 
 mod encoder;
 mod file;
-#[doc(hidden)]
 pub mod in_process;
 mod module;
 pub(crate) mod report;
@@ -99,7 +98,6 @@ impl ExportFlags {
 
 /// Why an export failed, in one line for the user.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ExportError {
     /// The cluster or the backup cannot be read, or a file cannot be written.
     #[error("{0}; no file was written or changed")]

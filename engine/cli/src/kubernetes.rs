@@ -17,7 +17,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a read has failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ApiError {
     /// The process lacks what Kubernetes gives to a pod.
     #[error("{0}: run the node in a pod with automountServiceAccountToken")]
@@ -35,7 +34,6 @@ pub enum ApiError {
 
 /// The part of a `StatefulSet` that a node acts on.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct StatefulSet {
     /// The ordinals of the pods that should exist; empty while the set is being deleted.
     pub ordinals: Range<u32>,
@@ -46,7 +44,6 @@ pub struct StatefulSet {
 
 /// The part of a pod that a node acts on.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Pod {
     /// Its name.
     pub name: String,

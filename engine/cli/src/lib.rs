@@ -36,7 +36,6 @@ mod progress_bar;
 pub mod recover;
 pub mod remove;
 pub mod ring;
-#[doc(hidden)]
 pub mod staged_file;
 pub mod status;
 mod teams;

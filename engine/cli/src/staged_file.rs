@@ -35,7 +35,6 @@ impl<'a> StagedFile<'a> {
     }
 
     /// Gives the file the owner and the group of `original`, as far as that is allowed.
-    #[doc(hidden)]
     pub fn copy_owner(&self, original: &Metadata) {
         let Ok(own) = self.file.metadata() else { return };
         let group = Some(original.gid()).filter(|it| *it != own.gid());

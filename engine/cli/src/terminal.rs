@@ -3,7 +3,6 @@
 use std::ffi::OsStr;
 use std::io::{BufRead, IsTerminal, Write};
 
-use piccolo_program::proc_stat::StatField;
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
 
@@ -48,24 +47,4 @@ pub(super) fn confirm(
 pub fn is_foreground() -> bool {
     // The call fails for any other input.
     tcgetpgrp(std::io::stdin()).ok().is_none_or(|group| group == getpgrp())
-}
-
-/// Whether the process with this `/proc/PID/stat` is in the foreground, or has no controlling
-/// terminal (source: `pgrp` and `tpgid` in proc_pid_stat(5)).
-#[deprecated = "use `is_foreground`, which needs no `/proc`"]
-pub fn may_read_terminal(stat: &str) -> bool {
-    let foreground = StatField::ForegroundGroup.of::<i32>(stat);
-    foreground.is_some_and(|group| group == -1 || Some(group) == StatField::ProcessGroup.of(stat))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    #[expect(deprecated, reason = "it is released")]
-    fn a_background_job_does_not_read_the_terminal() {
-        let stat = |foreground| format!("70 (pic) colo) S 60 70 60 34816 {foreground} 4194304");
-        assert_eq!([70, -1, 60].map(|group| may_read_terminal(&stat(group))), [true, true, false]);
-    }
 }

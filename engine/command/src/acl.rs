@@ -19,7 +19,6 @@ mod tests;
 mod user;
 
 pub use denial::{Denial, DenialReason};
-#[doc(hidden)]
 pub use equivalents::{depends_on_arguments, ignores_type};
 pub use key_access::Access;
 pub use password::{Passwords, Sha256};

@@ -124,7 +124,6 @@ impl Copies {
     }
 
     /// No keys, and the settings of a shard.
-    #[doc(hidden)]
     pub fn with_settings(hasher: KeyHasher, settings: &CommandSettings) -> Self {
         // No member replicates a copy.
         let settings = CommandSettings { lacking_features: 0, ..settings.clone() };
@@ -141,7 +140,6 @@ impl Copies {
     }
 
     /// As [`Self::begin_transaction`], with the size limits of its settings.
-    #[doc(hidden)]
     pub fn begin_transaction_at(&mut self, now: UnixMillis) {
         (self.now, self.version) = (now, Version::unpacked(1));
     }

@@ -20,7 +20,6 @@ pub fn command(args: &Args<'_>, reply: &mut Reply<'_>) {
 
 /// As [`command`]. As in Redis, a renamed command is found by its new name, and is listed with its
 /// original one.
-#[doc(hidden)]
 pub fn command_with_names(names: Option<&CommandNames>, args: &Args<'_>, reply: &mut Reply<'_>) {
     static ORIGINAL: LazyLock<CommandNames> = LazyLock::new(CommandNames::default);
     let names = names.unwrap_or(&ORIGINAL);

@@ -74,7 +74,6 @@ impl ReplyErrorKind {
 
     /// Whether a leader has refused a write because it refuses all. The enum is released, so the
     /// kind of such a reply is [`Self::Other`].
-    #[doc(hidden)]
     pub fn is_read_only(reply: &[u8]) -> bool {
         reply.starts_with(b"-READONLY ")
     }
@@ -88,7 +87,6 @@ impl ReplyErrorKind {
 
 /// What was too large for a command. [`ReplyErrorKind`] is released, and has no variants for these.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum SizeError {
     /// Its reply.
     Reply,

@@ -9,7 +9,6 @@ use crate::spec::{Handler, Merge, Place, ScriptCommand, ScriptGivenBy, SessionCo
 
 /// What executes a command. [`Place`] is a coarser view of it.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Executor {
     /// A handler, at the leader of the keys' slot: see [`Place::Slot`].
     Slot(Handler),

@@ -3,7 +3,6 @@
 
 pub mod acl;
 pub mod blocking;
-#[doc(hidden)]
 pub mod command_names;
 pub mod cross_slot;
 pub mod docs;
@@ -23,7 +22,6 @@ pub mod page;
 pub mod plain_read;
 pub mod pubsub;
 pub mod refused;
-#[doc(hidden)]
 pub mod secrets;
 pub mod sentinel;
 pub mod server;
@@ -38,7 +36,6 @@ mod collections;
 pub mod combine;
 mod containers;
 pub mod databases;
-mod deprecated;
 mod dump;
 mod error_kind;
 mod events;

@@ -7,7 +7,6 @@ use crate::{Command, Place};
 
 /// What a command may mean to other clients, which decides its order in a pipeline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum OrderClass {
     /// It reads or writes data.
     #[default]
@@ -45,7 +44,6 @@ impl OrderClass {
 
 /// How one call of a command is pipelined.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct Pipelining {
     /// Its class.
     pub class: OrderClass,

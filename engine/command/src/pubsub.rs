@@ -168,7 +168,6 @@ pub struct UncommittedMessages {
     /// it.
     pub is_refused: bool,
     /// What the subscribers' output limit allows, if that is above [`MESSAGE_BYTES_MAX`].
-    #[doc(hidden)]
     pub raised_bytes_max: usize,
 }
 
@@ -178,7 +177,6 @@ impl UncommittedMessages {
     /// # Errors
     ///
     /// The error reply for the client.
-    #[doc(hidden)]
     pub fn check(&self, args: &Args<'_>, earlier_bytes: usize) -> Result<(), &'static str> {
         check_lengths(args, earlier_bytes, self.raised_bytes_max.max(MESSAGE_BYTES_MAX))
     }

@@ -41,7 +41,6 @@ pub fn execabort_reason(reply: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The reply to a write while the setting `read-only` is on. It starts as that of a Redis replica.
-#[doc(hidden)]
 pub const READ_ONLY_SETTING_ERROR: &str = "READONLY You can't write while the setting read-only is \
     on. Nothing was changed. If the data has moved, use the new server. Otherwise an operator can \
     run `piccolo config set read-only no`, or the same CONFIG SET.";

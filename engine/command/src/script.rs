@@ -12,7 +12,6 @@ mod execution;
 pub mod gauges;
 pub(crate) mod info;
 mod locality;
-#[doc(hidden)]
 pub mod repetition;
 pub mod timer;
 

@@ -79,7 +79,6 @@ const MODULE: &[Row] = commands! {
 /// A command of this module, MIGRATE, or a subcommand of MEMORY that has no key.
 #[expect(missing_docs, reason = "each is the command of the same name")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum ServerCommand {
     Monitor,
     Save,
@@ -93,10 +92,7 @@ pub enum ServerCommand {
     Migrate,
     PiccoloBackup,
     PiccoloRestore,
-    #[doc(hidden)]
     ReplicaOf,
-    #[doc(hidden)]
     Sync,
-    #[doc(hidden)]
     ReplConf,
 }

@@ -207,7 +207,6 @@ bitflags::bitflags! {
         /// Implies ASKING in Redis Cluster. It has no effect here.
         const ASKING = 1 << 23;
         /// Has no keys, and runs in the slot of the databases that it names.
-        #[doc(hidden)]
         const SWAPS_DATABASES = 1 << 24;
     }
 }

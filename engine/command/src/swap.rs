@@ -27,7 +27,6 @@ const CROSS_SLOT_ERROR: &str = "ERR SWAPDB is not allowed for databases in diffe
 impl Command {
     /// The slot in which SWAPDB runs; `None` for other commands. If it changes nothing, any slot of
     /// the `selected` database can reply.
-    #[doc(hidden)]
     #[inline]
     pub fn swap_slot(
         &self,

@@ -185,7 +185,6 @@ pub fn shared_slot(node: &Node) -> Option<SharedSlot> {
 
 /// The largest slot of which this node has a replica, and its bytes. `None` while the node has half
 /// of its memory free.
-#[doc(hidden)]
 pub fn largest_slot(shared: &[SharedCounters]) -> Option<(Slot, u64)> {
     ShardReports::read(shared).iter().filter_map(|it| it.largest_slot).max_by_key(|it| it.1)
 }

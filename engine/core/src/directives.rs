@@ -17,8 +17,11 @@ pub use table::TABLE;
 pub struct Definition {
     /// Separated by spaces; the usual one first.
     names: &'static str,
+    /// The value that Redis has without the directive.
     pub default: &'static str,
+    /// How CONFIG SET can change it.
     pub change: Change,
+    /// What Piccolo does with it.
     pub effect: Effect,
     /// Whether every release of Redis and Valkey from 7.0 on has it, with nearly all its values.
     pub is_portable: bool,
@@ -36,9 +39,15 @@ pub enum Effect {
     Irrelevant,
     /// A value other than the default gets a warning, since Piccolo's behavior loses no data and
     /// admits no more clients.
-    Differs { how: &'static str },
+    Differs {
+        /// What Piccolo does instead.
+        how: &'static str,
+    },
     /// Piccolo cannot do what a value other than the default asks.
-    Refused { advice: &'static str },
+    Refused {
+        /// What the user can do instead.
+        advice: &'static str,
+    },
 }
 
 /// What CONFIG REWRITE saves.
@@ -46,15 +55,19 @@ pub enum Effect {
 pub struct RunningConfig {
     /// The settings that were set since the start, by their names in CONFIG.
     pub changed: BTreeMap<String, Vec<u8>>,
+    /// The users, which become `user` lines.
     pub users: Vec<Arc<User>>,
+    /// The passwords that become `requirepass`.
     pub node_passwords: Passwords,
 }
 
 impl Definition {
+    /// Its usual name.
     pub fn name(&self) -> &'static str {
         self.names().next().unwrap_or_default()
     }
 
+    /// Its usual name, and then its aliases.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         self.names.split(' ')
     }
@@ -86,7 +99,6 @@ pub fn canonical(name: &str) -> &str {
 }
 
 /// Whether every release of Redis and Valkey from 7.0 on starts with this line.
-#[doc(hidden)]
 pub fn is_portable(name: &str, values: &[String]) -> bool {
     let Some(definition) = find(name) else { return false };
     let is_known = |word: &str| match definition.name() {

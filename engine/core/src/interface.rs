@@ -1,8 +1,8 @@
 //! The interface between a node and its shards.
 //!
-//! A [`ClusterView`] goes down, in order with the node's [`Control`] messages. A `ShardReport`
-//! comes up, of which only the latest counts. What must not wait in a queue is in `SharedState`, or
-//! in the [leases](crate::lease_grants).
+//! A [`ClusterView`] goes down, in order with the node's [control](crate::shard::Control)
+//! messages. A `ShardReport` comes up, of which only the latest counts. What must not wait in a
+//! queue is in `SharedState`, or in the [leases](crate::lease_grants).
 
 pub(crate) mod disks;
 pub(crate) mod report;
@@ -15,13 +15,12 @@ use piccolo_schema::ids::NodeId;
 use crate::leadership::Leadership;
 use crate::leadership::listing::SlotListing;
 use crate::pace::Pace;
-use crate::shard::{Control, Members, NodeView, TargetPlacement};
+use crate::shard::{Members, NodeView, TargetPlacement};
 use disks::MemberDisks;
 pub(crate) use report::{ShardReport, ShardReports};
 
 /// The node's view of its cluster, on which the shards act.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct ClusterView {
     pub(crate) members: Arc<Members>,
     /// The peers that the roster on disk may not list yet.
@@ -67,24 +66,4 @@ pub(crate) struct Conditions {
     pub(crate) upgraded_nodes: Vec<NodeId>,
     /// The pace of rebalancing that the members' clients tolerate.
     pub(crate) pace: Pace,
-}
-
-impl ClusterView {
-    /// Adopts one part in which `next` differs, and returns the released message for that part.
-    pub(crate) fn take_change(&mut self, next: &Self) -> Option<Control> {
-        if !Arc::ptr_eq(&self.members, &next.members) {
-            self.members = next.members.clone();
-            // This message cannot restrict a peer to requests.
-            let mut members = Members::clone(&next.members);
-            members.peers.retain(|peer| !next.unstored_peers.contains(&peer.id));
-            Some(Control::Members(members.into()))
-        } else if !Arc::ptr_eq(&self.target, &next.target) {
-            self.target = next.target.clone();
-            Some(Control::Wish(next.target.clone()))
-        } else {
-            let paused = next.is_rebalancing_paused;
-            let before = std::mem::replace(&mut self.is_rebalancing_paused, paused);
-            (paused != before).then_some(Control::PauseMoves(paused))
-        }
-    }
 }

@@ -19,8 +19,6 @@
 pub mod admin_status;
 mod cache;
 pub mod cluster_time;
-mod deprecated;
-#[doc(hidden)]
 pub mod directives;
 pub mod interface;
 mod leadership;
@@ -28,11 +26,9 @@ pub mod lease_grants;
 pub mod node;
 mod pace;
 mod quorum;
-#[doc(hidden)]
 pub mod rdb;
 mod register;
 pub mod shard;
-#[doc(hidden)]
 pub mod simulation;
 pub mod stats;
 pub mod users;

@@ -23,7 +23,6 @@ mod pacing;
 mod progress;
 mod readiness;
 mod rebalancing_pace;
-mod released;
 mod reports;
 mod retirement;
 mod roster;
@@ -80,7 +79,6 @@ use wal_replay::WalReplayAnnouncements;
 pub use leaders::Handovers;
 pub use outputs::NodeOutput;
 pub use progress::{MigrationTotals, PendingMigrations, Progress};
-#[doc(hidden)]
 pub use retirement::Retirement;
 pub use roster::Persistence;
 pub use status::Observed;
@@ -335,7 +333,6 @@ impl Node {
     }
 
     /// If this node creates a cluster with several replicas, that starts with teams.
-    #[doc(hidden)]
     pub fn create_cluster_with_teams(&mut self) {
         self.teams.are_for_new_cluster = true;
     }

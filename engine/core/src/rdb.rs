@@ -72,7 +72,6 @@ impl RdbRequests {
     }
 
     /// Makes each shard pause its clients' writes from its next turn on, for a final save.
-    #[doc(hidden)]
     pub fn set_pauses_writes(&self, pauses: bool) {
         self.pauses_writes.store(pauses, SeqCst);
     }

@@ -53,7 +53,6 @@ pub use builder::ShardBuilder;
 pub use clients::session::{ListenerKind, NewClient};
 pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
-#[doc(hidden)]
 pub use context::settings::PlacementMode;
 pub use context::settings::redis::RedisSettings;
 pub use context::settings::text::normalize as normalize_setting;
@@ -74,7 +73,6 @@ pub use replicas::change_feed::{ChangeListener, Delta, SlotChange};
 pub(crate) use replicas::eviction::STAYS_FULL_ABOVE_PERCENT;
 pub use slots::siblings::{NoSiblings, Sibling, Siblings};
 pub use transport::ConnectionId;
-#[doc(hidden)]
 pub use turn::busy::BusyResponder;
 
 use std::net::SocketAddr;
@@ -284,7 +282,6 @@ impl Shard {
     }
 
     /// Lets a [`BusyResponder`] answer this shard's clients. The node must have no peers.
-    #[doc(hidden)]
     pub fn enable_busy_responder(&mut self) {
         let libraries = self.slots.scripts.libraries.clone();
         self.clients.connections.loan = Some(Box::new(Loan { libraries, ..Loan::default() }));
@@ -308,7 +305,6 @@ impl Shard {
     }
 
     /// Replaces the budget's step limit by the default, which an idle cluster exceeds.
-    #[doc(hidden)]
     pub fn use_default_step_limit(&mut self) {
         self.maintenance.migrations.use_default_step_limit();
     }
@@ -408,7 +404,6 @@ impl Shard {
 
     /// Handles a control message from the node.
     pub fn control(&mut self, control: Control) {
-        self.adopt_published_conditions();
         let Self { clients, maintenance, slots, env, .. } = self;
         match control {
             Control::Enter { cluster, create } => {
@@ -456,14 +451,6 @@ impl Shard {
         context.report.vetoes_home = context.settings.leader_placement == LeaderPlacement::Spread;
         context.report.is_followed = features::backup::leader::is_followed(slots);
         context.publish_report();
-    }
-
-    /// Takes the conditions from a node whose driver passes no views.
-    fn adopt_published_conditions(&mut self) {
-        let published = self.env.context.own_state().conditions.lock().take();
-        if let Some(conditions) = published {
-            self.set_conditions(conditions);
-        }
     }
 
     fn set_conditions(&mut self, conditions: Conditions) {

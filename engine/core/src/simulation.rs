@@ -22,6 +22,7 @@ macro_rules! paths {
     ($($(#[$doc:meta])+ $GROUP:ident: $($Path:ident),+;)+) => {
         /// A plan, or the code for a special case. Search for a name to find its code.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        #[expect(missing_docs, reason = "the code that counts a path describes it")]
         pub enum Path {
             $($($Path,)+)+
         }
@@ -146,6 +147,7 @@ impl<T> Threshold<T> {
 pub struct LowThresholds(());
 
 impl LowThresholds {
+    /// Applies to this thread.
     pub fn enable() -> Self {
         HAS_LOW_THRESHOLDS.set(true);
         Self(())
@@ -164,6 +166,7 @@ impl Drop for LowThresholds {
 pub struct NoOffers(());
 
 impl NoOffers {
+    /// Applies to this thread.
     pub fn enable() -> Self {
         HAS_NO_OFFERS.set(true);
         Self(())
@@ -186,6 +189,7 @@ impl Drop for NoOffers {
 pub struct WrongGuesses(());
 
 impl WrongGuesses {
+    /// Applies to this thread.
     pub fn enable() -> Self {
         HAS_WRONG_GUESSES.set(true);
         Self(())

@@ -136,13 +136,11 @@ impl SharedUsers {
     }
 
     /// Records `--cluster-name`. Call it once, before the shards start.
-    #[doc(hidden)]
     pub fn set_cluster_name(&self, name: &str) {
         self.cluster_name.get_or_init(|| name.to_owned());
     }
 
     /// The node's `--cluster-name`, if it has one.
-    #[doc(hidden)]
     pub fn cluster_name(&self) -> Option<&str> {
         self.cluster_name.get().map(String::as_str)
     }

@@ -56,7 +56,6 @@ pub struct Budget {
 
 /// A path or patch that is valid, but too expensive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum WorkError {
     /// The [`Budget`] is spent.
     #[error(
@@ -74,11 +73,9 @@ pub enum WorkError {
     #[error("the patch exceeds the limit of {STEPS_MAX} steps: split it")]
     TooManySteps,
     /// The intermediate results are too large.
-    #[doc(hidden)]
     #[error("the command needs more than {KEPT_BYTES_MAX} bytes of temporary memory: split it")]
     TooMuchMemory,
     /// The intermediate results exceed the limit of [`Budget::within_memory`].
-    #[doc(hidden)]
     #[error("the command needs more temporary memory than is free: split it, or raise maxmemory")]
     ExceedsFreeMemory,
 }
@@ -91,7 +88,6 @@ impl Budget {
 
     /// As [`Self::new`], for a command that may block its shard for `time`. A time below the usual
     /// 2 s changes nothing.
-    #[doc(hidden)]
     pub fn for_time(time: Duration) -> Self {
         let added_millis = (time.as_millis() as usize).saturating_sub(USUAL_TIME_MILLIS);
         Self { added_units: added_millis * (UNITS_MAX / USUAL_TIME_MILLIS), ..Self::default() }
@@ -99,14 +95,12 @@ impl Budget {
 
     /// Limits the memory of intermediate results. Only half of `bytes` is counted, because a vector
     /// grows by doubling, and a draft copies the changes.
-    #[doc(hidden)]
     #[must_use]
     pub fn within_memory(self, bytes: usize) -> Self {
         Self { kept_bytes_max: Some(bytes / 2), ..self }
     }
 
     /// A copy, for work whose results are dropped.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_trial(&self) -> Self {
         Self { ..*self }

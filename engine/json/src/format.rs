@@ -42,7 +42,6 @@ impl<'a> Format<'a> {
     /// # Errors
     ///
     /// That length exceeds `bytes_max`.
-    #[doc(hidden)]
     pub fn formatted_bytes(self, compact: &[u8], bytes_max: usize) -> Result<usize, LimitError> {
         let mut bytes = 0_usize;
         self.for_each_part(compact, |part, count| bytes = bytes.saturating_add(part.len() * count));
@@ -50,7 +49,6 @@ impl<'a> Format<'a> {
     }
 
     /// As [`Self::write`], without a limit.
-    #[doc(hidden)]
     pub fn append(self, compact: &[u8], out: &mut Vec<u8>) {
         self.for_each_part(compact, |part, count| {
             (0..if part.is_empty() { 0 } else { count }).for_each(|_| out.extend_from_slice(part));

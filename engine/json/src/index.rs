@@ -22,7 +22,6 @@ const ENTRIES_PER_SCANNED_PIECE: usize = 64;
 
 /// The index of one document. It must get each change of that document's list, as a [`ListMut`].
 /// A clone costs a few bytes for each element.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct DocumentIndex(Mutex<State>);
 

@@ -50,7 +50,6 @@ mod value;
 pub use budget::{Budget, WorkError};
 pub use edits::{Changes, Edits};
 pub use format::Format;
-#[doc(hidden)]
 pub use index::DocumentIndex;
 pub use limits::{DEPTH_MAX, LimitError};
 pub use list::{List, ListMut};

@@ -5,7 +5,6 @@ pub const DEPTH_MAX: usize = 128;
 
 /// The result of an edit or of formatting would exceed a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LimitError {
     /// The text would be too long.
     #[error("the JSON text would exceed {bytes_max} bytes; split it among several keys")]

@@ -30,7 +30,6 @@ pub trait List {
     }
 
     /// The index of the document, if the list can keep one. Without it, searches scan the text.
-    #[doc(hidden)]
     fn document_index(&self) -> Option<&DocumentIndex> {
         None
     }

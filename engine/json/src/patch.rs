@@ -22,7 +22,6 @@ pub struct Patch<'t> {
 
 /// Why a patch changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PatchError {
     /// The patch is another kind of JSON.
     #[error("a JSON Patch must be an array of operations")]
@@ -93,7 +92,6 @@ impl<'t> Patch<'t> {
     /// # Errors
     ///
     /// A step fails, or exceeds `bytes_max` or another limit.
-    #[doc(hidden)]
     pub fn run_with_budget(
         &self,
         list: &dyn List,

@@ -11,7 +11,6 @@ pub struct Pointer<'p>(pub(crate) &'p str);
 
 /// A pointer that does not fit the document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PointerError {
     /// The value is absent.
     #[error("the document has no value at the pointer")]

@@ -14,7 +14,6 @@ const MOVED_BYTES_MAX: usize = 1 << 10;
 
 /// The order in which several members of one object are removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum RemovalOrder {
     /// By name, with numeric names last and descending, and after all additions, as in `JSON.DEL`.
     ByName,

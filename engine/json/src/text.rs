@@ -63,7 +63,6 @@ impl Text {
     }
 
     /// The number of members of the widest object, if the text was parsed; otherwise 0.
-    #[doc(hidden)]
     pub fn member_count_max(&self) -> usize {
         self.findings.member_count_max
     }

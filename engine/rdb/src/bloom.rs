@@ -19,7 +19,6 @@ pub const LAYERS_MAX: usize = HASHES_MAX as usize;
 /// It is encoded as `items`, the number of layers as a `u32`, `options`, `expansion`, and the
 /// fields of each layer in their order. Numbers are little-endian, without padding.
 #[derive(Clone, PartialEq, Debug, Default)]
-#[non_exhaustive]
 pub struct Header {
     /// The number of items in all layers.
     pub items: u64,
@@ -33,7 +32,6 @@ pub struct Header {
 
 /// The parameters of one Bloom filter of a fixed size.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
-#[non_exhaustive]
 pub struct Layer {
     /// The length of its part of the bitmap.
     pub bytes: u64,
@@ -55,7 +53,6 @@ pub struct Layer {
 
 /// Why a filter cannot be loaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum HeaderError {
     /// No filter can have these parameters.
     #[error("the parameters of the Bloom filter are corrupt")]

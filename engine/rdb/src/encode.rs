@@ -12,7 +12,6 @@ use super::footer::PORTABLE_VERSION;
 use super::format::Format;
 
 pub use super::listpack::is_portable_in_stream;
-#[doc(hidden)]
 pub use super::stream::write::stream_end;
 pub use super::stream::write::{NODE_ENTRIES_MAX, stream, stream_for, stream_node};
 

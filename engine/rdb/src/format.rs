@@ -11,7 +11,6 @@ use super::stream::write::type_code;
 /// The RDB format of a release of Redis or Valkey. Later releases of the same server read it too,
 /// except for [some strings in streams](crate::encode::is_portable_in_stream).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Format {
     /// Redis 7.0.
     Redis7,
@@ -20,16 +19,12 @@ pub enum Format {
     /// Valkey 9.1.
     Valkey9,
     /// Redis 7.4 to 8.4.
-    #[doc(hidden)]
     Redis74,
     /// Redis 8.6.
-    #[doc(hidden)]
     Redis86,
     /// Valkey 7.2 to 8.1.
-    #[doc(hidden)]
     Valkey8,
     /// Valkey 9.0.
-    #[doc(hidden)]
     Valkey90,
 }
 
@@ -38,7 +33,6 @@ impl Format {
     pub const ALL: [Self; 3] = [Self::Redis7, Self::Redis8, Self::Valkey9];
 
     /// Every format. Those of each server are in the order of their releases.
-    #[doc(hidden)]
     pub const KNOWN: &[Self] = &[
         Self::Redis7,
         Self::Redis74,
@@ -92,26 +86,22 @@ impl Format {
     }
 
     /// Whether the server is Valkey.
-    #[doc(hidden)]
     pub fn is_valkey(self) -> bool {
         matches!(self, Self::Valkey8 | Self::Valkey90 | Self::Valkey9)
     }
 
     /// Whether the fields of a hash may expire.
-    #[doc(hidden)]
     pub fn has_field_ttls(self) -> bool {
         !matches!(self, Self::Redis7 | Self::Valkey8)
     }
 
     /// Whether a stream may have the state of idempotent XADD.
-    #[doc(hidden)]
     pub fn has_idempotence(self) -> bool {
         matches!(self, Self::Redis86 | Self::Redis8)
     }
 
     /// Whether [some strings in streams](crate::encode::is_portable_in_stream) get an encoding on
     /// which the latest servers can crash.
-    #[doc(hidden)]
     pub fn has_old_listpacks(self) -> bool {
         !matches!(self, Self::Redis8 | Self::Valkey9)
     }

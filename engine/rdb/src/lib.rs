@@ -13,7 +13,6 @@ pub mod encode;
 pub mod footer;
 pub mod functions;
 pub mod module;
-#[doc(hidden)]
 pub mod origin;
 pub mod payload;
 pub mod stream;

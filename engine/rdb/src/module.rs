@@ -41,7 +41,6 @@ pub enum DocumentOrFilter {
 
 /// Why a module's value was skipped. Each message is worded to follow "a key".
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Skipped {
     /// It belongs to another module, and has the type of this name.
     #[error("of type {0}")]

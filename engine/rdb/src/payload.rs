@@ -28,7 +28,6 @@ const SCORE_TEXT_BYTES_MAX: usize = 32;
 
 /// Why a payload cannot be decoded. The first two messages are those of Redis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum PayloadError {
     /// The footer is missing or wrong.
     #[error("DUMP payload version or checksum are wrong")]

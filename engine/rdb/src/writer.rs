@@ -39,7 +39,6 @@ impl<W: Write> Writer<W> {
     /// # Errors
     ///
     /// Those of `sink`.
-    #[doc(hidden)]
     pub fn with_origin(
         sink: W,
         format: Format,

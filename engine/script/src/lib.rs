@@ -3,7 +3,6 @@
 //! A [`Machine`] compiles scripts, caches them, and runs them. It knows no keys and no clock: its
 //! [`Host`] executes the commands that a script calls, and decides when time is up.
 
-mod deprecated;
 mod header;
 mod libraries;
 mod luau;
@@ -16,9 +15,7 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-pub use crate::deprecated::root::*;
 pub use header::{FunctionFlags, Header};
-#[doc(hidden)]
 pub use libraries::LogLine;
 pub use luau::MEMORY_BYTES_MAX;
 pub use machine::{

@@ -38,7 +38,6 @@ pub trait Host {
     fn end(&mut self) -> Option<String>;
 
     /// Takes a line of `redis.log`.
-    #[doc(hidden)]
     fn log(&mut self, line: LogLine) {
         line.write();
     }

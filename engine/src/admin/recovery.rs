@@ -11,8 +11,6 @@ use super::reply::{Reply, accept, json, problem};
 use super::requests::{AdminRequest, Requests};
 use super::view::{Diagnostics, View};
 
-pub use crate::deprecated::admin_recovery::*;
-
 /// Replies with the effect of removing the dead members.
 pub(super) fn preview(view: &View, diagnostics: &Diagnostics) -> Reply {
     #[derive(Serialize)]

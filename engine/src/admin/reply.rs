@@ -8,7 +8,6 @@ use piccolo_http::problem::{MEDIA_TYPE, connection_close_response};
 use serde::Serialize;
 
 use super::requests::{Request, Requests};
-pub use crate::deprecated::admin_reply::*;
 
 /// A reply with its whole body in memory.
 pub type Reply = Response<Full<Bytes>>;

@@ -26,8 +26,6 @@ use super::tls::OverTls;
 use super::view::{Diagnostics, View};
 use super::{access, discovery, identity, leave, page, recovery};
 
-pub use crate::deprecated::admin_routes::*;
-
 /// Maximum size of a request body. No route takes one; a body up to this size is ignored.
 pub const BODY_BYTES_MAX: u64 = 1 << 10;
 

@@ -9,7 +9,6 @@ use piccolo_cli::backup::{self, BackupError, ClusterBackupFlags};
 use piccolo_program::exit::one_line;
 
 use super::backup::BackupFlags;
-pub use crate::deprecated::commands::run_backup as run;
 
 /// The flags of `piccolo backup`: those for a directory, and those for a cluster.
 pub(super) fn backup_arguments() -> Vec<Arg> {

@@ -12,7 +12,6 @@ use super::host::Address;
 /// Why a configuration was refused. Print the one line, exit with
 /// [`Self::exit_code`]; nothing was opened or started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConfigError {
     /// Several errors, reported together.
     #[error("{} configuration errors: {}", .0.len(), format_numbered_list(.0))]
@@ -275,7 +274,6 @@ pub enum ConfigError {
         why: String,
     },
     /// `--cache` with a flag that contradicts it.
-    #[doc(hidden)]
     #[error("--cache excludes --{flag}, since {advice}")]
     NotForCache {
         /// That flag.

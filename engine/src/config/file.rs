@@ -8,7 +8,6 @@ use toml::Value;
 
 use super::error::ConfigError;
 use super::given::{BOOLEAN, GivenSettings};
-pub use crate::deprecated::settings::read;
 
 /// Reads the settings in `file`.
 pub(crate) fn read_given(file: &Path) -> Result<GivenSettings, ConfigError> {

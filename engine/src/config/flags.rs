@@ -9,7 +9,6 @@ use clap::{Arg, Args};
 use piccolo_admin_api::settings::rows;
 
 use super::GivenSettings;
-pub use crate::deprecated::settings::{ServeFlags, Settings};
 
 const AFTER_LONG_HELP: &str = "Each setting is also a key of the file of --config. Those that \
     `piccolo config get` lists can be changed for a running cluster with `piccolo config set`.";

@@ -28,7 +28,6 @@ use toml::Value;
 
 use super::values::{self, FlagValue};
 use super::{Address, Host, ListenAddress, Pin, SocketMode};
-use crate::deprecated::settings::{argument_id, reads_empty_variable};
 
 /// The value name of a flag that means `true` if it has no value.
 pub(super) const BOOLEAN: &str = "true|false";
@@ -160,6 +159,10 @@ fn row(name: &str) -> &'static Row {
     settings::row(name).expect("the name is from the table")
 }
 
+/// A template that fails to fill in one of these would open a port, or move the node's data.
+const NEVER_UNSET_BY_EMPTY_VARIABLE: [&str; 5] =
+    ["requirepass", "cluster-key", "admin-token", "data-dir", "members-dir"];
+
 fn flag<T: FlagValue>(name: &'static str, parser: ValueParser) -> Arg {
     let row = row(name);
     let help = match row.default.filter(|_| !row.help.contains("[default: ")) {
@@ -168,8 +171,9 @@ fn flag<T: FlagValue>(name: &'static str, parser: ValueParser) -> Arg {
     };
     // Templates for systemd and containers leave a variable empty to mean unset.
     let is_empty = std::env::var_os(&row.variable).is_some_and(|value| value.is_empty());
-    let variable = (!is_empty || reads_empty_variable(name)).then_some(row.variable.as_str());
-    let flag = Arg::new(argument_id(name)).long(name).help(help).help_heading(row.heading);
+    let variable = (!is_empty || NEVER_UNSET_BY_EMPTY_VARIABLE.contains(&name))
+        .then_some(row.variable.as_str());
+    let flag = Arg::new(name).long(name).help(help).help_heading(row.heading);
     let flag = flag.env(variable).hide_env_values(row.hides_variable).value_parser(parser);
     match row.value_name {
         "" => flag.action(ArgAction::SetTrue),
@@ -192,7 +196,6 @@ fn parser_of<T: FlagValue>(parser: impl TypedValueParser<Value = T::Item>) -> Va
 }
 
 fn value<T: FlagValue>(matches: &ArgMatches, name: &'static str, source: ValueSource) -> Option<T> {
-    let id = argument_id(name);
-    let items = matches.try_get_many::<T::Item>(id).ok()??;
-    T::from_items(items.cloned().collect()).filter(|_| matches.value_source(id) == Some(source))
+    let items = matches.try_get_many::<T::Item>(name).ok()??;
+    T::from_items(items.cloned().collect()).filter(|_| matches.value_source(name) == Some(source))
 }

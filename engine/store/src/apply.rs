@@ -9,7 +9,6 @@ use piccolo_schema::lender::Lender;
 use super::collection::{Editor, OwnedCollection};
 use super::records::{self, Alter, Patch, Record, Rename};
 use super::{KeyHasher, LONG_VALUE_BYTES_MIN, SlotTable, Tables};
-pub use crate::deprecated::apply::*;
 pub use staged::StagedChange;
 
 /// Applies records to a slot. Cleared tables are added to `cleared`, to be freed lazily. A value

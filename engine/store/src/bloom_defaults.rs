@@ -6,7 +6,6 @@ use std::str::FromStr;
 
 /// The parameters of a new Bloom filter, unless its command gives others.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct BloomDefaults {
     /// `bf-error-rate`.
     pub error_rate: ErrorRate,

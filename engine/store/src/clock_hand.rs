@@ -135,7 +135,6 @@ impl ClockHand {
     }
 
     /// Ends a round. Returns whether it passed over `ratio` times as many recent entries as others.
-    #[doc(hidden)]
     pub fn finish_round_with_ratio(&mut self, ratio: usize) -> bool {
         self.keeps_highest_count = !self.keeps_highest_count;
         std::mem::take(&mut self.recent_count) > ratio * std::mem::take(&mut self.older_count)

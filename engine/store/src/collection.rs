@@ -43,13 +43,11 @@ pub(crate) use inverse::InverseOperations;
 pub use kind::{CollectionError, CollectionType, Kind};
 pub(super) use large::LargeCollection;
 pub use lazy_free::free_dropped_pages;
-#[doc(hidden)]
 pub use list_index::ListIndex;
 pub use operation::{Operation, RangeRemoval, STREAM_ENTRY_TAG};
 pub(super) use operation::{edits_stream_but_no_entry, has_patch_or_range, sets_field_expiry};
 pub use owned::OwnedCollection;
 pub(super) use owned::SmallOrLarge;
-#[doc(hidden)]
 pub use patch::{ElementPatch, PatchTarget};
 pub use prefetch::prefetch_collections;
 pub(super) use small::{EXPIRING_FIELDS_FLAG, kind_from_first_byte};

@@ -9,7 +9,6 @@ mod events;
 mod expiry;
 mod overwrite;
 mod rename;
-#[doc(hidden)]
 pub mod settings;
 mod tentative;
 mod undo;
@@ -162,7 +161,6 @@ impl<'a> Keyspace<'a> {
     }
 
     /// The settings with which it was opened.
-    #[doc(hidden)]
     #[inline]
     pub fn settings(&self) -> &'a CommandSettings {
         self.settings
@@ -285,7 +283,6 @@ impl<'a> Keyspace<'a> {
     }
 
     /// The slot's tables of all databases.
-    #[doc(hidden)]
     pub fn tables(&self) -> &Tables {
         self.tables
     }

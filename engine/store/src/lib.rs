@@ -16,7 +16,6 @@ mod clock_hand;
 pub mod collection;
 mod content;
 mod defrag;
-mod deprecated;
 mod directory;
 mod entry;
 pub mod hash;
@@ -27,7 +26,6 @@ mod part;
 mod policy;
 mod prefetch;
 mod raw;
-#[doc(hidden)]
 pub mod read_sample;
 pub mod records;
 #[cfg(test)]
@@ -44,7 +42,6 @@ pub(crate) mod watches;
 
 pub use clock_hand::{ClockHand, Victims};
 pub use defrag::Defragmenter;
-pub use deprecated::*;
 pub use entry::Entry;
 pub use hash::KeyHasher;
 pub use piccolo_schema::limits::LONG_VALUE_BYTES_MIN;

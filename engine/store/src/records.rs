@@ -110,7 +110,6 @@ impl<'a> Record<'a> {
     }
 
     /// The feature bits of the releases after 0.4.0 that a reader needs.
-    #[doc(hidden)]
     pub fn required_features(&self) -> u64 {
         match *self {
             Self::Alter(Alter { kind, operations, .. })
@@ -276,7 +275,6 @@ pub fn has_rename(mut records: &[u8]) -> bool {
 }
 
 /// Whether any of them renames a hidden key, which is in the system database.
-#[doc(hidden)]
 pub fn has_rename_of_hidden_key(mut records: &[u8]) -> bool {
     std::iter::from_fn(|| take_next(&mut records).ok()?)
         .any(|it| matches!(it, (Database::SYSTEM, Record::Rename(_))))
@@ -298,7 +296,6 @@ pub fn need_release_0_5(mut records: &[u8]) -> bool {
 }
 
 /// The [required features](Record::required_features) of all records that can be read.
-#[doc(hidden)]
 pub fn required_features(mut records: &[u8]) -> u64 {
     std::iter::from_fn(|| take_next(&mut records).ok()?)
         .fold(0, |all, (_, record)| all | record.required_features())

@@ -55,14 +55,12 @@ impl SlotSet {
     }
 
     /// The slots that are in both sets.
-    #[doc(hidden)]
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         Self::from_words(self.words.iter().zip(&other.words).map(|(own, other)| own & other))
     }
 
     /// The slots that are not in `other`.
-    #[doc(hidden)]
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {
         Self::from_words(self.words.iter().zip(&other.words).map(|(own, other)| own & !other))

@@ -374,7 +374,6 @@ impl SlotTable {
         }
     }
 
-    #[doc(hidden)]
     pub fn set_use_count(&mut self, hash: u64, key: &[u8], count: u8) {
         if let Ok(handle) = self.parts.part_mut(hash).find(hash, key) {
             handle.set_use_count(count.min(USES_MAX));

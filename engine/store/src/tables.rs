@@ -226,7 +226,6 @@ impl Tables {
 
     /// Whether it [had a field expiry](Self::had_field_expiry), or
     /// [requires features](Self::required_features).
-    #[doc(hidden)]
     #[inline]
     pub fn has_newer_operations(&self) -> bool {
         self.newer_operations != 0
@@ -245,7 +244,6 @@ impl Tables {
     }
 
     /// The features that the slot's records may [need](crate::records::Record::required_features).
-    #[doc(hidden)]
     #[inline]
     pub fn required_features(&self) -> u64 {
         if self.newer_operations & RELEASE_0_6_BIT != 0 {

@@ -46,7 +46,6 @@ impl Watches {
     }
 
     /// The keys and tokens of the records that are valid in `term`.
-    #[doc(hidden)]
     pub fn export(&self, term: Term) -> Vec<((Database, u64), u64)> {
         let valid = self.records.iter().filter(|_| self.term == term);
         valid.map(|(key, record)| (*key, record.token)).collect()
@@ -54,7 +53,6 @@ impl Watches {
 
     /// Makes another replica's records valid in `term`. No entry may have changed since their
     /// [export](Self::export).
-    #[doc(hidden)]
     pub fn import(&mut self, term: Term, records: &[((Database, u64), u64)]) {
         for &(key, token) in records {
             self.register(term, key, token);

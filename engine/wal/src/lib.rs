@@ -12,7 +12,6 @@
 pub mod backup;
 mod bytes;
 pub mod cluster_backup;
-mod deprecated;
 pub(crate) mod directory;
 pub(crate) mod error;
 pub mod inactive_replicas;
@@ -42,7 +41,6 @@ pub use loader::WalLoader;
 pub use message::{Block, DiskStatus, ReplayBatch};
 pub use node_file::StoredVotes;
 pub use policy::{DiskSettings, SyncPolicy};
-#[doc(hidden)]
 pub use space::reserved_bytes;
 pub use unsynced_limit::UnsyncedPool;
 pub use writer::Writer;

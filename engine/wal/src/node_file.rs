@@ -27,7 +27,6 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Whether the next instance in a directory resumes the replicas of the last one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum StoredVotes {
     /// No: the directory is new or a copy, or its WAL lacks terms and configs.
     None,

@@ -27,7 +27,6 @@ pub(crate) fn segment_bytes_for_disk(disk_bytes: u64) -> u64 {
 }
 
 /// The free space that other files of the node must leave, so that the disk does not count as full.
-#[doc(hidden)]
 pub fn reserved_bytes(segment_bytes: u64, data_bytes: u64) -> u64 {
     data_bytes + 4 * segment_bytes + 2 * data_bytes.min(CHANGE_BYTES_MAX as u64)
 }

@@ -218,7 +218,6 @@ impl WalBuffer {
     }
 
     /// Changes the fsync policy, here and in the writer. Earlier changes are fsynced at once.
-    #[doc(hidden)]
     pub fn set_policy(&mut self, policy: SyncPolicy) {
         if std::mem::replace(&mut self.policy, policy) != policy {
             self.open_block.policy = Some(policy);
@@ -227,7 +226,6 @@ impl WalBuffer {
     }
 
     /// Whether the policy is `always`, and the changes from before that policy are durable too.
-    #[doc(hidden)]
     pub fn are_answered_changes_durable(&self) -> bool {
         self.policy == SyncPolicy::Always && self.has_synced(self.earlier_policy_block_seq)
     }
@@ -304,7 +302,6 @@ impl WalBuffer {
     }
 
     /// Likewise before records with these required features are logged.
-    #[doc(hidden)]
     pub fn require_format_for_features(&mut self, features: u64) {
         if has(features, RELEASE_0_6) {
             self.open_block.format_min = self.open_block.format_min.max(RELEASE_0_6_FORMAT);

@@ -20,7 +20,6 @@ use crate::timers::Timer;
 
 impl Gossip {
     /// Sets whether nodes that know no teams are refused.
-    #[doc(hidden)]
     pub fn require_teams(&mut self, are_required: bool) {
         self.requires_teams = are_required;
     }

@@ -131,7 +131,6 @@ impl Gossip {
 
     /// Sets the absent members that the cluster does without. However many they are, they do not
     /// delay the search for the others.
-    #[doc(hidden)]
     pub fn set_retired(&mut self, retired: BTreeSet<NodeId>) {
         self.table.retired = retired;
     }

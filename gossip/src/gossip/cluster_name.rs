@@ -17,20 +17,17 @@ use crate::protocol::message::{Body, Message};
 impl Gossip {
     /// Sets this node's cluster name, which must pass [`check_name`](crate::check_name). Call this
     /// before any input.
-    #[doc(hidden)]
     pub fn set_cluster_name(&mut self, name: &str) {
         self.cluster_names.own = Some(name.to_owned());
     }
 
     /// This node's cluster name, or else that of a live member.
-    #[doc(hidden)]
     pub fn cluster_name(&self) -> Option<&str> {
         self.named_members().next().map(|(_, name)| name)
     }
 
     /// This node if it has a cluster name, and then the live members that are known to have another
     /// one. Before this node has a cluster, the bootstrap nodes count as its members.
-    #[doc(hidden)]
     pub fn named_members(&self) -> impl Iterator<Item = (&Member, &str)> {
         let own = self.cluster_names.own.iter().map(|name| (self.me(), name.as_str()));
         let others = self.cluster_names.others.iter();

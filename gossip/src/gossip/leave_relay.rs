@@ -11,7 +11,6 @@ use crate::protocol::reject::Reject;
 
 impl Gossip {
     /// Sends `message` to a member. Does nothing unless both nodes know such messages.
-    #[doc(hidden)]
     pub fn send_leave_message(&mut self, to: NodeId, message: LeaveMessage) {
         if let Some(member) = self.table.with_id(to)
             && features::has(member.features & self.me().features, RELEASE_0_7)
@@ -21,7 +20,6 @@ impl Gossip {
     }
 
     /// Takes a message, and its sender. Call it before the next [`Self::receive`].
-    #[doc(hidden)]
     pub fn take_leave_message(&mut self) -> Option<(NodeId, LeaveMessage)> {
         self.last_leave_message.take()
     }

@@ -25,7 +25,6 @@ const REFUSED_JOIN_RETRIES: u32 = 3;
 impl Gossip {
     /// Set if gossip has stopped because its cluster name or its passwords were refused. The
     /// process should exit with code 2.
-    #[doc(hidden)]
     pub fn refused(&self) -> Option<&Refused> {
         self.refused.as_ref()
     }

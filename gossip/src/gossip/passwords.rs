@@ -15,7 +15,6 @@ use crate::protocol::message::{Body, Message};
 impl Gossip {
     /// Sets the SHA-256 of the passwords that this node accepts from clients, and of those that
     /// show that a newcomer belongs to its cluster. Call this before any input, and on each change.
-    #[doc(hidden)]
     pub fn set_passwords(&mut self, current: &[[u8; 32]], for_joins: &[[u8; 32]]) {
         let passwords = self.passwords.get_or_insert_default();
         passwords.current = PasswordKeys::new(current);
@@ -24,7 +23,6 @@ impl Gossip {
     }
 
     /// This node and the live members that have told it, each with how its passwords compare.
-    #[doc(hidden)]
     pub fn password_matches(&self) -> impl Iterator<Item = (&Member, PasswordMatch)> {
         let live = self.table.iter().filter(|member| member.state.is_live());
         live.filter_map(|member| {

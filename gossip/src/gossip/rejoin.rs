@@ -211,7 +211,6 @@ impl Gossip {
     }
 
     /// Sets whether the cluster does without this node.
-    #[doc(hidden)]
     pub fn set_own_retirement(&mut self, is_retired: bool) {
         self.is_retired = is_retired;
     }

@@ -23,7 +23,6 @@ pub struct HomeReport {
     /// Whether its settings or its ring forbid any node to claim.
     pub vetoes: bool,
     /// Whether an import follows the slots that it leads, and would copy any that moved again.
-    #[doc(hidden)]
     pub is_followed: bool,
 }
 

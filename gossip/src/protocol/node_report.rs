@@ -59,25 +59,18 @@ pub struct NodeReport {
     /// Whether one of its shards runs so rarely that it answers handshakes late.
     pub is_lagging: bool,
     /// Slots of which it has a replica, as leader or follower.
-    #[doc(hidden)]
     pub held_slots: u16,
     /// The keys in those replicas.
-    #[doc(hidden)]
     pub held_keys: u64,
     /// The replicas of its led slots that it still has to copy to other nodes.
-    #[doc(hidden)]
     pub missing_replicas: u32,
     /// The size of those replicas.
-    #[doc(hidden)]
     pub missing_kibibytes: u32,
     /// The pace of rebalancing that its clients tolerate, as `gossip.capnp` numbers it.
-    #[doc(hidden)]
     pub rebalancing_pace: u8,
     /// Whether its drain is half over, it stops during a leave, or it leaves urgently.
-    #[doc(hidden)]
     pub is_stopping: bool,
     /// Whether it has recently found that acknowledged writes may have been lost.
-    #[doc(hidden)]
     pub has_lost_writes: bool,
 }
 

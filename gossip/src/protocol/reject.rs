@@ -74,7 +74,6 @@ pub enum Reject {
     #[error("this node has left")]
     Stopped,
     /// From a node with another cluster name, or from a newcomer with other passwords.
-    #[doc(hidden)]
     #[error("it {0}")]
     Mismatch(Mismatch),
 }

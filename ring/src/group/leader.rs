@@ -91,7 +91,6 @@ impl LeaderState {
 impl Group {
     /// Each other voter, with the last version that it has acknowledged. Empty unless this replica
     /// leads.
-    #[doc(hidden)]
     pub fn acked_versions(&self) -> impl Iterator<Item = (NodeId, Version)> {
         let state = if let Role::Leader(state) = &self.role { Some(&**state) } else { None };
         let followers = state.into_iter().flat_map(LeaderState::active_followers);

@@ -251,7 +251,6 @@ impl Group {
     }
 
     /// Whether a learner is up to date, and would still have its replica after a crash.
-    #[doc(hidden)]
     pub fn can_promote(&self, learner: NodeId) -> bool {
         self.is_synced(learner)
             && self.progress(learner).is_some_and(|it| it.durable().term == self.term)

@@ -138,7 +138,6 @@ pub fn read_hello_user(frame: &[u8]) -> Result<Vec<u8>, Malformed> {
 /// # Errors
 ///
 /// As [`read()`].
-#[doc(hidden)]
 pub fn read_welcome_cluster_name(frame: &[u8]) -> Result<Option<String>, Malformed> {
     let message = open(frame)?;
     let name = match message.get_root::<wire::frame::Reader<'_>>()?.which()? {

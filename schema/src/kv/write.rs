@@ -73,7 +73,6 @@ pub fn write_welcome(welcome: &Welcome<'_>, buffer: &mut Vec<u8>) {
 }
 
 /// As [`write_welcome`], with the node's `--cluster-name`.
-#[doc(hidden)]
 pub fn write_named_welcome(
     welcome: &Welcome<'_>,
     cluster_name: Option<&str>,

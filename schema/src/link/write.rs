@@ -168,7 +168,6 @@ impl Batch {
     }
 
     /// As [`Self::push_request`], for a request with a [`Validity`].
-    #[doc(hidden)]
     pub fn push_limited_request(&mut self, request: &Request<'_>, validity: Validity) {
         let kind = match request.kind {
             RequestKind::Command => wire::request::Kind::Command,

@@ -1,4 +1,4 @@
-//! The steps that carry the commands of batches. All need [`crate::features::RELEASE_0_6`].
+//! The steps that carry the commands of batches.
 
 use capnp::message::{Builder, HeapAllocator};
 use capnp::serialize;
@@ -12,28 +12,38 @@ use crate::time::UnixMillis;
 /// The words that an element of a list takes in addition to its body, including the padding.
 const ELEMENT_WORDS: usize = 3;
 
+/// A step that carries commands.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BatchStep<'a> {
+    /// From the coordinator of a batch to the leader of a slot.
     Replace(Replace<'a>),
+    /// From a client's node to the leader that coordinates the batch.
     Submit(SubmitInSequence<'a>),
 }
 
 /// Rolls back an attempt's last calls in a slot, and runs others. The attempt keeps its locks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Replace<'a> {
+    /// The attempt whose calls are replaced.
     pub attempt: AttemptBytes,
     /// How many steps of the attempt the slot has executed.
     pub number: u32,
+    /// How many of its last calls are rolled back.
     pub undone_count: u32,
+    /// The transaction's time, once the coordinator has chosen it.
     pub time: Option<UnixMillis>,
+    /// The calls that run in their place, in order.
     pub calls: Vec<Call<'a>>,
     /// The limit for the replies to the calls that are not certain.
     pub reply_bytes_max: u32,
 }
 
+/// One call of a [`Replace`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Call<'a> {
+    /// Its commands, in RESP.
     pub body: &'a [u8],
+    /// How the leader runs them.
     pub options: CallOptions,
     /// It depends on no guess, so a log may show it.
     pub is_certain: bool,
@@ -42,11 +52,15 @@ pub struct Call<'a> {
 /// What decides a call's reply, besides its commands and the slot's keys.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct CallOptions {
+    /// The database that the client has selected.
     pub database: Database,
     /// It has several commands of a MULTI, whose replies form an array.
     pub is_unit: bool,
+    /// The reply is in RESP3.
     pub resp3: bool,
+    /// A script has made the call.
     pub is_for_script: bool,
+    /// It runs even if the node is above its memory limit.
     pub ignores_memory: bool,
     /// It is a member's first call in its slot, so blocked clients are served before it.
     pub begins_member: bool,
@@ -61,6 +75,7 @@ pub struct Replaced {
     pub replies: Vec<(Vec<u8>, bool)>,
     /// Later replies are only good as guesses, because a blocked client had to pop first.
     pub valid_count: u32,
+    /// Why the next call was not executed, if there is one.
     pub obstacle: Option<Obstacle>,
     /// The leader's clock, and the next and the last expiry of the keys.
     pub times: [UnixMillis; 3],
@@ -82,11 +97,17 @@ pub enum Obstacle {
 /// A transaction for a leader's next batch, which runs only after the previous one of its sequence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SubmitInSequence<'a> {
+    /// Identifies the transactions that one client has pipelined.
     pub sequence: AttemptBytes,
+    /// This transaction's position in the sequence.
     pub index: u32,
+    /// The length of the sequence.
     pub count: u32,
+    /// Its commands, in RESP.
     pub body: &'a [u8],
+    /// As in [`CallOptions`].
     pub is_unit: bool,
+    /// The reply is in RESP3.
     pub resp3: bool,
 }
 
@@ -99,6 +120,7 @@ impl<'a> BatchStep<'a> {
         })
     }
 
+    /// `None` if the message is malformed, or is another step.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         let message = open(bytes)?;
         match message.get_root::<wire::Reader<'_>>().ok()?.which().ok()? {
@@ -110,6 +132,7 @@ impl<'a> BatchStep<'a> {
 }
 
 impl<'a> Replace<'a> {
+    /// The message that [`BatchStep::decode`] reads.
     pub fn encode(&self) -> Vec<u8> {
         encode(self.calls.iter().map(|it| it.body), |root| {
             let mut to = root.init_replace();
@@ -158,6 +181,7 @@ impl<'a> Replace<'a> {
 }
 
 impl Replaced {
+    /// The message that [`Self::decode`] reads.
     pub fn encode(&self) -> Vec<u8> {
         encode(self.replies.iter().map(|(body, _)| &body[..]), |root| {
             let mut to = root.init_replaced();
@@ -182,6 +206,7 @@ impl Replaced {
         })
     }
 
+    /// `None` if the message is malformed, or is another answer.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let message = open(bytes)?;
         let root = message.get_root::<wire::Reader<'_>>().ok()?;
@@ -206,6 +231,7 @@ impl Replaced {
 }
 
 impl<'a> SubmitInSequence<'a> {
+    /// The message that [`BatchStep::decode`] reads.
     pub fn encode(&self) -> Vec<u8> {
         encode([self.body].into_iter(), |root| {
             let mut to = root.init_submit_in_sequence();

@@ -4,7 +4,6 @@ use crate::peer_capnp::BlockedClients as Wire;
 
 /// The clients that are blocked on only one slot, after the uncommitted writes of an attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum BlockedClients {
     /// The commit may end the wait of one.
     Servable,

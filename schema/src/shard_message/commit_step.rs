@@ -11,7 +11,6 @@ pub type AttemptBytes = [u8; 26];
 
 /// A request for the leader of one of a transaction's slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum CommitStep {
     /// Stores the attempt's writes as an intent, even if there are none. It is never repeated.
     Stage {
@@ -31,23 +30,18 @@ pub enum CommitStep {
     /// Applies the writes and unlocks, once all intents are durable. An empty intent stays.
     Install,
     /// In a cache: asks the decision slot whether it is still in this era, and so has lost nothing.
-    #[doc(hidden)]
     CheckEra(Era),
     /// In a cache: deletes an intent whose outcome is unknown, and the keys that it would change.
-    #[doc(hidden)]
     DeleteKeys,
     /// Adds a page to a hidden key, which the commit renames. It is never repeated.
-    #[doc(hidden)]
     WritePage(ValuePage),
     /// Keeps the locks until the attempt has published its messages, which are for these channels.
-    #[doc(hidden)]
     KeepLocks(Vec<ChannelName>),
     /// Releases those locks although the messages may be lost, which the slot then reports.
     ReleaseUnconfirmed,
 }
 
 /// A page of the new value of a key that the attempt has just deleted.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ValuePage {
     /// How many earlier steps of the attempt the slot must have executed. Pages do not count.

@@ -9,7 +9,6 @@ use crate::time::Moment;
 
 /// Allows one follower to read a slot. A slot's later permits compare greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[non_exhaustive]
 pub struct Permit {
     /// The slot.
     pub slot: Slot,
@@ -21,7 +20,6 @@ pub struct Permit {
 
 /// A message from a follower's shard to a leader's shard.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct PermitRequest {
     /// The number of the lease. The sender has ended its earlier leases from the receiver.
     pub epoch: u64,
@@ -37,7 +35,6 @@ pub struct PermitRequest {
 
 /// A message from a leader's shard to a follower's shard.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct PermitGrant {
     /// The number of the lease.
     pub epoch: u64,

@@ -8,7 +8,6 @@ use crate::peer_capnp::{slot_answers, slot_query as wire};
 
 /// What a [`SlotQuery`] asks. If its command has keys, the query has one slot for each key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Question {
     /// The number of keys.
     Count,
@@ -33,7 +32,6 @@ pub enum Question {
 
 /// A question for the shard that is believed to lead all these slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct SlotQuery {
     /// What is asked of each slot.
     pub question: Question,
@@ -88,7 +86,6 @@ impl SlotQuery {
 
 /// The answers to a [`SlotQuery`]. Each list is empty, or has an item for each of its slots.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct SlotAnswers {
     /// The number of keys or elements; `None` if the slot needs a request of its own.
     pub counts: Vec<Option<u32>>,

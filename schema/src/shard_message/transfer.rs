@@ -4,7 +4,6 @@ use crate::peer_capnp::transfer as wire;
 
 /// The body of a transaction's `Run` step, or the reply to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Transfer {
     /// Reads parts of values.
     Read(Vec<ValueRead>),
@@ -24,7 +23,6 @@ pub enum Transfer {
 
 /// A request for a part of a value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct ValueRead {
     /// The key of the value.
     pub key: Vec<u8>,
@@ -38,7 +36,6 @@ pub struct ValueRead {
 
 /// A part of a value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Selection {
     /// All of it, or nothing if that is too large.
     Whole,
@@ -52,7 +49,6 @@ pub enum Selection {
 
 /// What a [`ValueRead`] has found.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub struct ValuePart {
     /// The part as one record without a key; empty if the key is absent.
     pub record: Vec<u8>,

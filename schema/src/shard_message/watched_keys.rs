@@ -5,7 +5,6 @@ use crate::ids::{Era, Version};
 use crate::peer_capnp::watched_keys;
 
 /// The records of one slot, as they were when its leader resigned.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchedKeys {
     /// The slot's era.

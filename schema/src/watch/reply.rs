@@ -56,7 +56,6 @@ pub struct Edit {
 
 /// The kind of an edit.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum EditKind {
     /// The key now holds this.
     Put(Stored),

@@ -22,7 +22,6 @@ impl Poll {
     }
 
     /// As [`Self::write`]. With `may_wait`, the node may hold the poll until it has a change.
-    #[doc(hidden)]
     pub fn write_with_wait(&self, may_wait: bool, buffer: &mut Vec<u8>) {
         let mut message = Builder::new_default();
         let mut to = message.init_root::<wire::frame::Builder<'_>>().init_poll();
@@ -50,7 +49,6 @@ impl Poll {
     /// # Errors
     ///
     /// The frame is not a valid poll.
-    #[doc(hidden)]
     pub fn read_with_wait(frame: &[u8]) -> Result<(Self, bool), Malformed> {
         let message = framing::open(frame)?;
         let poll = match message.get_root::<wire::frame::Reader<'_>>()?.which()? {

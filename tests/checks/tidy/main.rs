@@ -168,11 +168,7 @@ fn pure_crates_depend_on_nothing_that_does_io() {
 
 #[test]
 fn methods_of_shard_are_defined_in_two_files() {
-    let allowed_files = [
-        "engine/core/src/shard.rs",
-        "engine/core/src/shard/turn.rs",
-        "engine/core/src/deprecated.rs",
-    ];
+    let allowed_files = ["engine/core/src/shard.rs", "engine/core/src/shard/turn.rs"];
     report(&product_files(), |path, text| {
         code_lines(text)
             .filter(|(_, line)| {

@@ -17,7 +17,7 @@ const DECIDING: &[&str] = &[
 ];
 /// These fill the gossiped report, publish the WAL's metrics, or measure fragmentation.
 const MEASURING: &[&str] =
-    &["node/tick.rs", "node/released.rs", "shard/replicas/wal.rs", "shard/maintenance/defrag.rs"];
+    &["node/tick.rs", "shard/replicas/wal.rs", "shard/maintenance/defrag.rs"];
 
 const DRIVERS: &[&str] = &[
     "engine/src/io",
@@ -27,8 +27,8 @@ const DRIVERS: &[&str] = &[
     "tests/sim/world.rs",
 ];
 /// What `Node::tick`, `Node::next_output` and `ShardBuilder` do for a driver.
-const STEPS: &str = "node.observe observe_clock observe_links set_report \
-    take_due_observation node.advance advance_replay node.roster_written node.next_action \
+const STEPS: &str = "node.observe set_report \
+    take_due_observation node.advance advance_replay node.roster_written \
     Shard::new enable_wal resume_votes set_wal_follower_slack set_container_bytes limit_buffers";
 
 #[test]

@@ -64,22 +64,18 @@ fn one_match_chooses_the_subcommand() {
     forbid("engine/src/main.rs", &[], &["match", "if"], advice);
 }
 
-/// Product code under `prefix` has none of `words`, apart from released items and their exports.
+/// Product code under `prefix` has none of `words`.
 fn forbid(prefix: &str, except: &[&str], words: &[&str], advice: &str) {
     let mut files = product_files();
     files.retain(|file| {
         let is_exempt = |part: &&str| file.path.contains(part);
-        file.path.starts_with(prefix)
-            && !except.iter().chain(&["/tests", "/deprecated"]).any(is_exempt)
+        file.path.starts_with(prefix) && !except.iter().chain(&["/tests"]).any(is_exempt)
     });
     assert!(!files.is_empty(), "{prefix} has moved");
     report(&files, |_, text| {
-        let mut is_export = false;
         let finding = |(at, line): (usize, &str)| {
-            is_export |= line.starts_with("pub use crate::deprecated");
-            let word = words.iter().find(|word| !is_export && has_word(line, word));
-            is_export &= !line.ends_with(';');
-            Some((at, format!("{}: {advice}", word?)))
+            let word = words.iter().find(|word| has_word(line, word))?;
+            Some((at, format!("{word}: {advice}")))
         };
         non_test_lines(text).filter_map(finding).collect()
     });

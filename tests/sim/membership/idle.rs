@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_core::node::{Node, NodeAction, NodeConfig, Persistence};
+use piccolo_core::node::{Node, NodeAction, NodeConfig, NodeOutput, Persistence, TickInput};
 use piccolo_schema::time::{Moment, Now};
 
 use super::scenarios::Setting;
@@ -89,8 +89,8 @@ impl Idle {
             let mut sent = Vec::new();
             for (from, host) in self.hosts.iter_mut().filter(|(_, it)| it.wakes_at <= self.now) {
                 host.run(self.now);
-                while let Some(action) = host.node.next_action() {
-                    if let NodeAction::Send { to, datagram } = action {
+                while let Some(output) = host.node.next_output() {
+                    if let NodeOutput::Action(NodeAction::Send { to, datagram }) = output {
                         sent.push((*from, to, datagram));
                     }
                 }
@@ -111,10 +111,8 @@ impl Host {
         for (from, datagram) in std::mem::take(&mut self.socket) {
             assert_eq!(self.node.receive(now, from, &datagram), Ok(()));
         }
-        if self.node.take_due_observation(now, &[]) {
-            self.node.observe_clock(Now { moment: now, wall: wall(now, 0) }, &[]);
-        }
-        self.node.advance(now);
-        self.wakes_at = self.node.deadline();
+        let system = Now { moment: now, wall: wall(now, 0) };
+        self.node.tick(system, TickInput::default(), &[], |_| None);
+        self.wakes_at = self.node.tick_deadline();
     }
 }

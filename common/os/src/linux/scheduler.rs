@@ -11,7 +11,6 @@ use rustix::thread::Pid;
 /// # Errors
 ///
 /// The thread does not have the opposite policy, for example because an operator has chosen one.
-#[doc(hidden)]
 pub fn set_batch_scheduling(thread: Pid, is_batch: bool) -> io::Result<()> {
     let [old, new] = [!is_batch, is_batch]
         .map(|it| c_long::from(if it { libc::SCHED_BATCH } else { libc::SCHED_OTHER }));

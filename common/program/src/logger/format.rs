@@ -18,7 +18,6 @@ const LOG_FORMAT_FLAG: &str = "log-format";
 /// Unlike other settings, it is no field of a program's `Settings` and `Config`: users of the
 /// released libraries may build those structs with literals, which a new field would break.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LogFormat {
     /// `TIME LEVEL TEXT`.
     #[default]

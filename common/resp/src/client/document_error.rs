@@ -7,7 +7,6 @@ use super::split_code;
 
 /// Why a command with a JSON Pointer has changed nothing. It is displayed as the error's start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum DocumentError {
     /// A condition does not hold. Has the version of the key, if that exists.
     Unmet(Option<u64>),

@@ -3,7 +3,6 @@
 
 /// What an error reply means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum ServerError {
     /// A write may have been executed.
     OutcomeUnknown,
@@ -52,16 +51,13 @@ pub enum ServerError {
     /// Any other code.
     Other,
     /// The server refuses all writes.
-    #[doc(hidden)]
     ReadOnly,
     /// The server is in protected mode, and closes the connection.
-    #[doc(hidden)]
     Denied,
 }
 
 /// The cause of an error that has only the code `ERR`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Cause {
     /// The server lacks the command.
     UnknownCommand,

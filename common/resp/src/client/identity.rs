@@ -7,7 +7,6 @@ use super::{Cause, Commands, ServerError, error_text};
 use crate::value::{array_items, bulk};
 
 /// A command whose reply may name the server's cluster.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum IdentityQuery {
     /// `HELLO` needs no permission, but only releases from 0.7.0 know its option.
@@ -18,7 +17,6 @@ pub enum IdentityQuery {
 }
 
 /// What a reply to an [`IdentityQuery`] means.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum IdentityStep {
     /// The server has said all that it will.

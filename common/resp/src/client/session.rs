@@ -9,7 +9,6 @@ const READ_BYTES: usize = 64 << 10;
 
 /// Why a session cannot go on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SessionError {
     /// The input is not RESP2.
     #[error("the node sent invalid RESP")]

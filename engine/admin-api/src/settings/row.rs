@@ -4,7 +4,6 @@ use std::ops::RangeInclusive;
 
 /// One setting.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Row {
     /// Its flag without the dashes, and its key in the file.
     pub name: &'static str,
@@ -49,7 +48,6 @@ pub struct Row {
 
 /// When and where a setting can be changed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Scope {
     /// Only when a node starts.
     #[default]
@@ -62,7 +60,6 @@ pub enum Scope {
 
 /// The form of a value in CONFIG SET.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Syntax {
     /// Whatever the setting's type can parse.
     #[default]

@@ -11,7 +11,6 @@ use crate::transfer::error::{ImportError, Replaced};
 
 /// Why a backup or a restore failed, in one line for the user. A `String` names the server.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BackupError {
     /// The command line cannot be used.
     #[error("{0}")]

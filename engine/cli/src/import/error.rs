@@ -7,7 +7,6 @@ use crate::transfer::error::ImportError;
 
 /// Why an import in any mode failed, in one line for the user.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FollowError {
     /// An error that a single copy can have too.
     #[error(transparent)]
@@ -20,18 +19,15 @@ pub enum FollowError {
     ReplicationRefused(String, String),
     /// The changes of a Piccolo source cannot be read.
     #[error(transparent)]
-    #[doc(hidden)]
     Changes(Box<BackupError>),
     /// The target cannot hold these keys or libraries, which earlier lines have named.
     #[error("the target cannot hold {0}: change or delete them, or choose another target")]
-    #[doc(hidden)]
     CannotHold(String),
     /// This key differs, although the source has not changed it since it was copied.
     #[error(
         "{0}, although the source has not changed it: no other client may write to the target \
          before the cut-over, and no key may be evicted there"
     )]
-    #[doc(hidden)]
     Altered(String),
     /// The source has this, which the target cannot hold.
     #[error("cannot follow {0}")]
@@ -93,11 +89,9 @@ pub enum FollowError {
          the target's other clients, even those of other databases, and check its nodes and the \
          connection to it"
     )]
-    #[doc(hidden)]
     TargetKeepsChanging,
     /// The cut-over has waited for `--wait` seconds, because of the members that this describes.
     #[error("the cut-over cannot end, because {0}")]
-    #[doc(hidden)]
     AbsentMembers(String),
 }
 

@@ -25,7 +25,6 @@ const NO_EVICTION: &[u8] = b"noeviction";
 
 /// Why a file was not loaded whole.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LoadError {
     /// The file is unreadable or damaged. The message names it.
     #[error("{0}")]

@@ -71,7 +71,6 @@ pub struct Audit {
     /// The counts of unknown commands.
     pub refused: RefusedCommands,
     /// Set at startup if any command is renamed or disabled.
-    #[doc(hidden)]
     pub command_names: OnceLock<CommandNames>,
 }
 

@@ -31,14 +31,12 @@ const EXPIRY_OPTIONS: [(&str, &str); 5] = [
 ];
 
 /// Whether the command, with an empty pointer, removes a key that is no document, as DEL would.
-#[doc(hidden)]
 #[inline]
 pub fn ignores_type(command: &Command) -> bool {
     matches!(command.name, "piccolo.json.del" | "piccolo.json.set")
 }
 
 /// Whether a call can stand for further Redis commands, depending on its arguments.
-#[doc(hidden)]
 pub fn depends_on_arguments(command: &Command) -> bool {
     command.flags.contains(Flags::WRITE) && command.name.starts_with("piccolo.json.")
 }

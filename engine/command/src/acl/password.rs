@@ -56,7 +56,6 @@ impl Passwords {
     }
 
     /// The SHA-256 of each password.
-    #[doc(hidden)]
     pub fn digests(&self) -> impl Iterator<Item = [u8; 32]> {
         self.hashes().iter().map(|hash| hash.0)
     }

@@ -167,7 +167,6 @@ impl User {
     }
 
     /// Makes the passwords that the user has on this node, if any, its passwords on every node.
-    #[doc(hidden)]
     pub fn adopt_passwords(&mut self, node_passwords: &Passwords) {
         let passwords = self.passwords(node_passwords);
         if !passwords.hashes().is_empty() {
@@ -257,7 +256,6 @@ impl User {
 
     /// The option to append to an allowed command, if its permission also depends on the key's
     /// type, which only the leader knows. [`Self::allows_by_first_prefix`] is false for it.
-    #[doc(hidden)]
     #[inline]
     pub fn required_option(&self, command: &Command, args: &Args<'_>) -> Option<&'static str> {
         if !equivalents::ignores_type(command) || !args.get(2).is_empty() {

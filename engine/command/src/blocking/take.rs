@@ -147,7 +147,6 @@ fn receipt_expiry(keyspace: &Keyspace<'_>) -> UnixMillis {
 }
 
 /// The node that has yet to acknowledge this entry of the system database, if it is a kept receipt.
-#[doc(hidden)]
 pub fn unacknowledged_by(entry: &Entry<'_>) -> Option<NodeId> {
     let (shard, _) = ShardAddress::decode(entry.key.strip_prefix(KEPT_RECEIPT_PREFIX)?)?;
     entry.expires.is_none().then_some(shard.node)

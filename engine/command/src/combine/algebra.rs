@@ -15,7 +15,6 @@ pub(super) type Edit = (Vec<u8>, Option<f64>);
 
 /// How a command such as `SINTER` or `ZUNION` combines its sources.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Operator {
     /// The members that all sources have.
     Intersection,

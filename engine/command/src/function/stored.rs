@@ -91,25 +91,21 @@ pub fn update_from(keyspace: &Keyspace<'_>, base_version: u64) -> Update {
 }
 
 /// Marks the libraries of an empty slot as lost, until [`restore`].
-#[doc(hidden)]
 pub fn mark_lost(keyspace: &mut Keyspace<'_>) {
     put_head(keyspace, [LOST_VERSION; 2], b"");
 }
 
 /// Whether the libraries wait for [`restore`].
-#[doc(hidden)]
 pub fn are_lost(keyspace: &Keyspace<'_>) -> bool {
     version(keyspace) == LOST_VERSION
 }
 
 /// The record of each library.
-#[doc(hidden)]
 pub fn all_records(keyspace: &Keyspace<'_>) -> Vec<Vec<u8>> {
     update_from(keyspace, 0).records.into_iter().map(|(_, record)| record).collect()
 }
 
 /// Stores lost libraries under their former version, so that the leases on them stay valid.
-#[doc(hidden)]
 pub fn restore(keyspace: &mut Keyspace<'_>, version: u64, records: &[Vec<u8>]) {
     for record in records {
         if let Some(name) = value::array_items(record).and_then(|mut it| value::bulk(it.next()?)) {

@@ -21,7 +21,6 @@ const ASSUMED_COUNT: usize = 1;
 
 /// The names of one [`TopicKind`] whose subscribers must be counted.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct MissingCounts {
     /// Empty if `needs_all_names`.
     pub names: BTreeSet<Vec<u8>>,

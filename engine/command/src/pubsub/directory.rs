@@ -103,7 +103,6 @@ pub fn find_receivers<'a>(
 }
 
 /// Makes these shards receivers of all channels of the slot, each until [`end_resubscription`].
-#[doc(hidden)]
 pub fn begin_resubscription(keyspace: &mut Keyspace<'_>, shards: &[ShardAddress]) {
     let added = keyspace.alter(keyspace.key(RESUBSCRIBING_KEY), Kind::Hash, |hash| {
         for shard in shards {
@@ -114,7 +113,6 @@ pub fn begin_resubscription(keyspace: &mut Keyspace<'_>, shards: &[ShardAddress]
 }
 
 /// Returns whether the shard was a receiver of all channels.
-#[doc(hidden)]
 pub fn end_resubscription(keyspace: &mut Keyspace<'_>, shard: ShardAddress) -> bool {
     let key = keyspace.key(RESUBSCRIBING_KEY);
     keyspace.alter(key, Kind::Hash, |hash| hash.remove(&shard.encode())).unwrap_or(false)

@@ -41,7 +41,6 @@ impl Default for Caller {
 
 impl Caller {
     /// A default user that may do everything. Only its scripts are forwarded without a caller.
-    #[doc(hidden)]
     pub const UNRESTRICTED: Self = Self { user: None, address: None };
 
     /// The client at `address`. Without a `user`, it is a default user that may do everything.

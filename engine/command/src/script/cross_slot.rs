@@ -97,20 +97,17 @@ impl CrossSlotScripts {
     }
 
     /// Replaces the locator, the size limits and all other settings that commands read.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_settings(self, commands: CommandSettings) -> Self {
         Self { commands, ..self }
     }
 
     /// The name of the user whose permissions the scripts have.
-    #[doc(hidden)]
     pub fn user_name(&self) -> &[u8] {
         self.caller.actor().user
     }
 
     /// Writes the lines that a confirmed run has held for the log and for MONITOR.
-    #[doc(hidden)]
     pub fn show_output(&self, repetition: &mut Repetition) {
         repetition.show(&self.audit);
     }
@@ -290,7 +287,6 @@ impl CrossSlotScript {
 
     /// As [`Self::resume`], for a run that may be repeated. Returns `None` if the run was
     /// interrupted, because it needs more certainty to go on.
-    #[doc(hidden)]
     pub fn resume_as(
         &mut self,
         certainty: Certainty,
@@ -386,7 +382,6 @@ impl CrossSlotScript {
     }
 
     /// Whether it was aborted at a call where Lua cannot suspend it. In one slot, that call works.
-    #[doc(hidden)]
     pub fn has_called_from_callback(&self) -> bool {
         self.has_called_from_callback
     }

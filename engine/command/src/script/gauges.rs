@@ -78,7 +78,6 @@ impl ScriptKind {
 
 /// How a script across slots has reached the shard that runs it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum ScriptOrigin {
     /// From a client of the shard.
     OwnClient,
@@ -106,7 +105,6 @@ pub struct ScriptMemory {
 }
 
 /// The memory of the whole node, for INFO in a script.
-#[doc(hidden)]
 pub trait NodeMemory:
     std::fmt::Debug + Send + Sync + std::panic::RefUnwindSafe + std::panic::UnwindSafe
 {
@@ -132,13 +130,10 @@ pub struct ScriptGauges {
     running_function: Mutex<Option<RunningFunction>>,
     memory_by_kind: Mutex<[ScriptMemory; 2]>,
     /// Set when the shard is created.
-    #[doc(hidden)]
     pub node_memory: OnceLock<Box<dyn NodeMemory>>,
     /// The shard's thread calls this at each check of a script that has run for a millisecond.
-    #[doc(hidden)]
     pub progress_hook: OnceLock<fn(&Self)>,
     /// Tells that hook that the node has begun to stop.
-    #[doc(hidden)]
     pub is_node_stopping: AtomicBool,
 }
 

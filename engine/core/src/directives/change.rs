@@ -9,18 +9,25 @@ use crate::shard::{RedisSettings, normalize_setting};
 pub enum Change {
     /// The table of settings has its syntax, and the node has its value.
     OfRow,
+    /// It has a syntax that settings have too.
     Plain(Syntax),
+    /// `yes` or `no`.
     YesOrNo,
     /// A size with this minimum.
     Bytes(i64),
+    /// A size, or a percentage such as `10%`.
     BytesOrPercent,
     /// One or more of these.
     Words(&'static [&'static str]),
+    /// Pairs of seconds and changes, as in `save`.
     SavePoints,
+    /// Numbers from 0 to 100.
     Percentiles,
+    /// The three numbers of `oom-score-adj-values`.
     OomScores,
     /// Redis can change it at run time, but Piccolo cannot.
     Restart,
+    /// Redis cannot change it at run time either.
     Immutable,
     /// Redis can change it only with `enable-protected-configs`.
     Protected,

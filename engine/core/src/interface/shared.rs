@@ -8,7 +8,7 @@ use piccolo_schema::locator::Locator;
 use piccolo_store::sizes::DatabaseSizes;
 use piccolo_wal::UnsyncedPool;
 
-use super::{Conditions, ShardReport};
+use super::ShardReport;
 use crate::rdb::RdbRequests;
 use crate::stats::clock::ClockGauges;
 use crate::stats::gauge::Gauge;
@@ -38,8 +38,6 @@ impl DelayingShards {
 pub(crate) struct SharedState {
     pub(crate) memory: SharedMemory,
     pub(crate) report: Latest<Arc<ShardReport>>,
-    /// From a node whose driver passes no views.
-    pub(crate) conditions: Latest<Option<Conditions>>,
     /// See [`crate::rdb::change_count`].
     pub(crate) unreplicated_changes: Gauge,
     /// The sequence number of the shard's last WAL block that the kernel has.

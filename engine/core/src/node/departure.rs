@@ -104,7 +104,6 @@ impl Node {
     }
 
     /// Keeps the migrations of this node's leave from yielding to clients.
-    #[doc(hidden)]
     pub fn make_leave_urgent(&mut self) {
         self.leave.is_urgent = self.state.is_leaving;
     }
@@ -123,14 +122,12 @@ impl Node {
     }
 
     /// Sends an operator's leave request, or its answer, to a member.
-    #[doc(hidden)]
     pub fn send_leave_message(&mut self, now: Moment, to: NodeId, message: LeaveMessage) {
         self.state.gossip.send_leave_message(to, message);
         self.drain_gossip_actions(now);
     }
 
     /// Takes such a message, and its sender. Call it after each [`Self::receive`].
-    #[doc(hidden)]
     pub fn take_leave_message(&mut self) -> Option<(NodeId, LeaveMessage)> {
         self.state.gossip.take_leave_message()
     }

@@ -19,13 +19,11 @@ use super::{Handovers, Node, differences, shortage, slowness};
 
 impl Node {
     /// Whether the node runs with `--cache`.
-    #[doc(hidden)]
     pub fn is_cache(&self) -> bool {
         self.state.is_cache()
     }
 
     /// `None` unless the node runs with `--cache`.
-    #[doc(hidden)]
     pub fn cache_status(&self) -> Option<CacheStatus> {
         let awaited_after_loss =
             self.retired_members_awaited_after_loss().map(str::to_owned).collect();
@@ -33,13 +31,11 @@ impl Node {
     }
 
     /// What tells a routine change from a fault that lasts.
-    #[doc(hidden)]
     pub fn changes(&self) -> Changes {
         self.service.changes.changes(&self.state)
     }
 
     /// What the states of the members do not say, by name.
-    #[doc(hidden)]
     pub fn member_details(&self) -> BTreeMap<String, MemberDetails> {
         let details = |member: &Member| match self.retirement_of(member) {
             Some(retirement) => MemberDetails {
@@ -150,7 +146,6 @@ impl Node {
     }
 
     /// The replicas on each live member that reports any, by name.
-    #[doc(hidden)]
     pub fn held_replicas(&self) -> BTreeMap<String, HeldReplicas> {
         let held = |member: &Member| {
             let report = self.state.live_report(member.id).filter(|it| it.held_slots > 0)?;
@@ -161,7 +156,6 @@ impl Node {
     }
 
     /// The replicas that the live members still have to copy.
-    #[doc(hidden)]
     pub fn missing_replicas(&self) -> MissingReplicas {
         let mut missing = MissingReplicas::default();
         for report in self.state.members().filter_map(|it| self.state.live_report(it.id)) {
@@ -187,7 +181,6 @@ impl Node {
     }
 
     /// Why the cluster uses no teams although the setting `placement` asks for them.
-    #[doc(hidden)]
     pub fn teams_obstacle(&self) -> Option<String> {
         let name = self.teams.prevented_by()?;
         Some(format!("teams are not used until {name} has the features of 0.7.0"))

@@ -46,7 +46,6 @@ impl Handovers {
     }
 
     /// The leaders that `target` would have without these handovers; empty if there are none.
-    #[doc(hidden)]
     pub fn ring_leaders(&self, target: &[RangeStatus]) -> Vec<SlotRangeStatus> {
         let mut ranges: Vec<SlotRangeStatus> = Vec::new();
         let target = target.iter().filter(|_| !self.0.is_empty());

@@ -7,7 +7,6 @@ use crate::interface::{ClusterView, Conditions};
 
 /// Work for the node's driver. Each shard must get views and control messages in this order.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum NodeOutput {
     /// Pass this to [`Shard::set_view`](crate::shard::Shard::set_view) of every shard.
     View(ClusterView),
@@ -60,19 +59,6 @@ impl Outputs {
         Some(output)
     }
 
-    pub(super) fn next_action(&mut self, holds_shards: bool) -> Option<NodeAction> {
-        loop {
-            if let NodeOutput::View(next) = &self.queue[self.next_index(holds_shards)?]
-                && let Some(control) = self.view.take_change(next)
-            {
-                return Some(NodeAction::Control(control));
-            }
-            if let NodeOutput::Action(action) = self.next_output(holds_shards)? {
-                return Some(action);
-            }
-        }
-    }
-
     fn next_index(&self, holds_shards: bool) -> Option<usize> {
         use NodeOutput::{Action, View};
         let is_for_shards = |it: &_| matches!(it, View(_) | Action(NodeAction::Control(_)));
@@ -82,10 +68,10 @@ impl Outputs {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_schema::ids::{ClusterId, NodeId};
+    use piccolo_schema::ids::ClusterId;
 
     use super::*;
-    use crate::shard::{Control, Members, PeerView};
+    use crate::shard::Control;
 
     /// An entry into the cluster and a first view, after which the conditions have changed.
     fn entering() -> Outputs {
@@ -105,27 +91,5 @@ mod tests {
             NodeOutput::Action(_) => None,
         });
         assert_eq!(unchecked.collect::<Vec<_>>(), [Some(true), None, Some(true)]);
-    }
-
-    #[test]
-    fn a_released_driver_gets_only_the_peers_that_are_on_disk() {
-        let peers =
-            [1, 2].map(|id| PeerView { id: NodeId(id), address: ([127, 0, 0, 1], 1).into() });
-        let members = Members { peers: peers.to_vec(), ..Members::default() }.into();
-        let view =
-            ClusterView { members, unstored_peers: vec![NodeId(2)], ..ClusterView::default() };
-        let change = ClusterView::default().take_change(&view);
-        assert!(matches!(change, Some(Control::Members(it)) if it.peers == peers[..1]));
-    }
-
-    #[test]
-    fn a_released_driver_gets_a_control_message_for_each_change() {
-        use {
-            Control::{Found, Members, Wish},
-            NodeAction::Control as C,
-        };
-        let mut outputs = entering();
-        let actions: Vec<_> = std::iter::from_fn(|| outputs.next_action(false)).collect();
-        assert!(matches!(actions[..], [C(Found(_)), C(Members(_)), C(Wish(_))]), "{actions:?}");
     }
 }

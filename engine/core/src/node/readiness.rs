@@ -201,19 +201,16 @@ impl Node {
     }
 
     /// `None` unless the member is retired and absent.
-    #[doc(hidden)]
     pub fn retirement_of(&self, member: &Member) -> Option<super::Retirement> {
         self.state.retirements.retirement_of(member)
     }
 
     /// Whether the member may vote and hold slots: it is not retired, or its return is stored.
-    #[doc(hidden)]
     pub fn is_full_member(&self, member: &Member) -> bool {
         self.state.retirements.is_full_member(member)
     }
 
     /// The retired members for which this cache would still wait after losing most of its nodes.
-    #[doc(hidden)]
     pub fn retired_members_awaited_after_loss(&self) -> impl Iterator<Item = &str> {
         let waits = self.state.awaits_retired_members_after_loss();
         self.state.retired_nodes.iter().filter(move |_| waits).map(|node| node.name.as_str())

@@ -19,7 +19,6 @@ use crate::users::{MemberRecord, Stage, StoredSettings};
 pub(super) use proposer::RetirementProposer;
 
 /// What operators need to know of a retired member that is absent.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retirement {
     /// A node has joined in its absence, so it is no reason for a warning.

@@ -18,7 +18,6 @@ use crate::stats::load::LoadMeter;
 
 /// What the driver knows at a [`Node::tick`].
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct TickInput {
     /// The WAL is being replayed. The node joins its cluster only afterward.
     pub is_replaying: bool,
@@ -117,7 +116,7 @@ impl Node {
     }
 
     /// Whether the `observe` methods and [`Self::set_report`] have to run on this tick.
-    pub fn take_due_observation(&mut self, now: Moment, shared: &[SharedCounters]) -> bool {
+    fn take_due_observation(&mut self, now: Moment, shared: &[SharedCounters]) -> bool {
         self.pacing.take_due_observation(&self.state, now, || actionable_gauges(shared))
     }
 

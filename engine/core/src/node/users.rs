@@ -67,13 +67,11 @@ impl Node {
 
     /// Makes the node refuse others by the cluster name and the passwords of `users`. Call it
     /// before any input, and after the shards are built. The driver must exit on [`Self::refused`].
-    #[doc(hidden)]
     pub fn compare_credentials(&mut self, users: Arc<SharedUsers>) {
         self.credentials = Some(Credentials::new(users, &mut self.state.gossip));
     }
 
     /// Set if the node has stopped, because a member refuses its cluster name or its passwords.
-    #[doc(hidden)]
     pub fn refused(&self) -> Option<&Refused> {
         self.state.gossip.refused()
     }

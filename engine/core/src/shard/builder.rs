@@ -14,7 +14,6 @@ use crate::simulation::Switches;
 
 /// What all shards of a node start with.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ShardBuilder {
     config: ShardConfig,
     /// The cluster keys.

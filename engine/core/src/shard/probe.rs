@@ -88,7 +88,6 @@ impl<'a> Probe<'a> {
     }
 
     /// The entry of `key` in database 0, if it is in this slot of this shard.
-    #[doc(hidden)]
     pub fn entry(&self, slot: Slot, key: &[u8]) -> Option<Entry<'a>> {
         let mut tables = self.slots.local_slots[self.slots.slot_index(slot)].table.iter();
         let (_, table) = tables.find(|(database, _)| *database == Database::FIRST)?;
@@ -96,7 +95,6 @@ impl<'a> Probe<'a> {
     }
 
     /// Whether a transaction has locked keys in a slot of this shard.
-    #[doc(hidden)]
     pub fn has_locked_keys(&self, slot: Slot) -> bool {
         let locks = self.slots.local_slots[self.slots.slot_index(slot)].locks();
         locks.is_some_and(SlotLocks::has_locked_keys)
@@ -153,7 +151,6 @@ impl<'a> Probe<'a> {
     }
 
     /// The kinds of state that the shard has, and that only a command in progress needs.
-    #[doc(hidden)]
     pub fn transient_state(&self) -> Vec<&'static str> {
         let (context, standing) = (&self.env.context, self.slots.observers.standing.as_deref());
         let gauges = &context.own_shared_counters().transactions;

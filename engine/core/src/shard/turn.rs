@@ -166,7 +166,6 @@ impl Shard {
     fn tick(&mut self) {
         settings::publish(&self.env);
         self.last_tick = self.env.context.now.moment;
-        self.adopt_published_conditions();
         if let Some(batch) = &mut self.command_batch {
             batch.shrink();
         }

@@ -12,7 +12,6 @@ use crate::interface::shared::Latest;
 
 /// A limit that a client can reach.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[non_exhaustive]
 pub enum ClientLimit {
     /// `maxclients`, or the limit on open files.
     Connections,

@@ -4,7 +4,6 @@ use super::gauge::Gauge;
 
 /// One shard's counters of diffs and of the scrub.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ComparisonGauges {
     /// Diffs that this shard has begun to send from a backlog.
     pub backlog_diffs: Gauge,

@@ -230,16 +230,12 @@ pub struct SharedCounters {
     /// Slots that have lost acknowledged writes, or may have, so far.
     pub slots_lost: Gauge,
     /// Slots of a cache that were recreated empty here. They are not in `slots_lost`.
-    #[doc(hidden)]
     pub cache_slots_recreated: Gauge,
     /// Elections won here after a slot's leader had failed.
-    #[doc(hidden)]
     pub failover_elections: Gauge,
     /// Elections won here in a leader transfer.
-    #[doc(hidden)]
     pub transfer_elections: Gauge,
     /// How long the slowest follower of a slot led here has not acknowledged a change.
-    #[doc(hidden)]
     pub replication_lag_micros: Gauge,
     /// Snapshots sent so far.
     pub snapshots: Gauge,

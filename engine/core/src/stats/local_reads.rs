@@ -5,7 +5,6 @@ use super::gauge::Gauge;
 
 /// One shard's counters of local reads.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct LocalReadGauges {
     /// The plain reads of this shard's clients, outside transactions.
     pub reads: Gauge,

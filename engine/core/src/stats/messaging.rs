@@ -5,7 +5,6 @@ use super::gauge::Gauge;
 /// The gauges of blocked clients, Pub/Sub and client tracking.
 /// One per shard. A name to which clients of several shards subscribe counts in each.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct MessagingGauges {
     /// Clients that wait in a blocking command.
     pub blocked_clients: Gauge,

@@ -5,7 +5,6 @@ use crate::simulation::Path;
 
 /// One shard's counters of transactions across slots: outcomes, retries and locks.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct TransactionGauges {
     /// Transactions that this shard has coordinated, and that have committed.
     pub committed: Gauge,
@@ -30,10 +29,8 @@ pub struct TransactionGauges {
     /// Batches of one connection's scripts and transactions in one slot.
     pub sequences: BatchGauges,
     /// Passes over the members of a batch, or over a script that runs alone.
-    #[doc(hidden)]
     pub passes: Gauge,
     /// How often a coordinator has sent commands to slots, and waited for their replies.
-    #[doc(hidden)]
     pub rounds: Gauge,
     /// Attempts that were repeated because another transaction had locked a key.
     pub conflict_retries: Gauge,
@@ -47,7 +44,6 @@ pub struct TransactionGauges {
 
 /// The executed batches of one kind that had at least two members.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct BatchGauges {
     /// The number of batches.
     pub batches: Gauge,

@@ -49,7 +49,6 @@ pub(super) enum FileOperation {
 
 impl AclFileRequest {
     /// What to save, if this is a CONFIG REWRITE.
-    #[doc(hidden)]
     pub fn running_config(&self) -> Option<&RunningConfig> {
         if let FileOperation::RewriteConfig(running) = &self.operation {
             Some(running)

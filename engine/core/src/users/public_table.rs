@@ -30,7 +30,6 @@ impl UserTable {
     }
 
     /// A settings table with only the last change of `read-only`; `None` if there was none.
-    #[doc(hidden)]
     pub fn reduced_to_read_only(&self) -> Option<Self> {
         let AnyTable::Settings(table) = &self.0 else { return None };
         Some(Self(AnyTable::Settings(table.with_value(table.reduced_to_read_only()?).into())))

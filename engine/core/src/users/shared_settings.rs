@@ -30,7 +30,6 @@ const ZONE: &str = "availability-zone";
 
 /// Why a change from the admin port was not started.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ChangeRefused {
     /// The name or the value is wrong.
     #[error("{0}")]

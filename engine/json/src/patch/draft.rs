@@ -15,7 +15,6 @@ const NO_VALUE: FailedStep = FailedStep::Path(PointerError::NoValue);
 
 /// Why a step does not fit a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum FailedStep {
     /// The step's `path` does not fit.
     #[error("{0}")]

@@ -23,7 +23,6 @@ pub(super) enum Operation<'t> {
 
 /// Why a step is wrong for every document.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum InvalidStep {
     /// The step is not an object with a known `op`.
     #[error("it must be an object whose `op` is add, remove, replace, move, copy or test")]
@@ -42,7 +41,6 @@ pub enum InvalidStep {
     MovesIntoItself,
     /// Two members have the same name, so parsers disagree on the step (RFC 6902, A.13).
     #[error("it has two members with the same name")]
-    #[doc(hidden)]
     RepeatedMember,
 }
 

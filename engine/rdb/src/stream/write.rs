@@ -43,7 +43,6 @@ pub fn stream_for<'a>(
 }
 
 /// Appends what follows the nodes of a stream of `count` entries, as [`stream_for`] does.
-#[doc(hidden)]
 pub fn stream_end(
     format: Format,
     count: usize,

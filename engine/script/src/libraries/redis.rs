@@ -156,7 +156,6 @@ pub(super) fn log(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
 }
 
 /// A line of `redis.log`.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct LogLine {
     level: Level,
@@ -164,6 +163,7 @@ pub struct LogLine {
 }
 
 impl LogLine {
+    /// Writes the line to the node's log.
     pub fn write(self) {
         let Self { level, text } = self;
         // The macros of `tracing` need a constant level.

@@ -93,7 +93,6 @@ impl ResumableRun {
     }
 
     /// The state of `math.random`.
-    #[doc(hidden)]
     pub fn random_state(&mut self) -> &mut u64 {
         &mut self.machine.random_state
     }

@@ -12,7 +12,6 @@ use super::view::Collection;
 
 /// An index that lives as long as its list. It is not part of [`Collection::bytes`], because a read
 /// may build it.
-#[doc(hidden)]
 pub trait ListIndex: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// The element at `index` is about to change.
     fn replace(&mut self, index: usize);
@@ -51,7 +50,6 @@ impl Clone for ListIndexCell {
 impl<'a> Collection<'a> {
     /// The index of a large list, which `create` supplies at the first call. `None` if the list is
     /// small, or has an index of another type.
-    #[doc(hidden)]
     pub fn list_index<T: ListIndex>(self, create: impl FnOnce() -> T) -> Option<&'a T> {
         let index: &dyn Any = &**self.large?.list_index.0.get_or_init(|| Box::new(create()));
         index.downcast_ref()

@@ -140,7 +140,6 @@ impl<'a> Operation<'a> {
 /// In a sorted set, the range is one of [positions](Self::position_of) instead of names. That needs
 /// the feature `RELEASE_0_6`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct RangeRemoval<'a> {
     /// The least name.
     pub first: &'a [u8],
@@ -155,17 +154,14 @@ impl<'a> RangeRemoval<'a> {
     }
 
     /// The length of the score at the start of a position.
-    #[doc(hidden)]
     pub const SCORE_BYTES: usize = size_of::<u64>();
 
     /// A member's score and name, as bytes that sort in the order of a sorted set.
-    #[doc(hidden)]
     pub fn position_of(member: Element<'_>) -> Vec<u8> {
         [&Order::Score.sort_key(member).to_be_bytes(), member.name].concat()
     }
 
     /// The inverse of [`Self::position_of`].
-    #[doc(hidden)]
     pub fn score_and_name(position: &[u8]) -> Option<(f64, &[u8])> {
         let (key, name) = position.split_first_chunk()?;
         let key = u64::from_be_bytes(*key);

@@ -36,7 +36,6 @@ const FLAG_BITS: u32 = 2;
 ///
 /// A replica that is receiving a snapshot has each element either as the leader has it, or not at
 /// all. It skips the patch of an element that it lacks, which a later chunk brings.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ElementPatch<'a> {
     /// The element to change.
@@ -47,7 +46,6 @@ pub struct ElementPatch<'a> {
 }
 
 /// What an [`ElementPatch`] changes.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PatchTarget<'a> {
     /// The string at this index of a document.

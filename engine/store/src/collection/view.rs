@@ -165,7 +165,6 @@ impl<'a> Collection<'a> {
 
     /// Prefetches where members of large sorted sets are in the order by score, and where they
     /// would be with a new score. Call [`Self::prefetch_all`] for the members first.
-    #[doc(hidden)]
     pub fn prefetch_scores(members: impl Iterator<Item = (Self, &'a [u8], Option<f64>)>) {
         let mut searches = SmallVec::<[_; 32]>::new();
         for (set, name, new) in members {

@@ -40,7 +40,6 @@ pub struct Changes {
     pub allows_range_removals: bool,
     /// Every member can read a patch of an element, and a range removal in a sorted set. A setting
     /// too.
-    #[doc(hidden)]
     pub allows_release_0_6: bool,
     /// The records are only kept for later, so they may have nearly 4 GiB. A setting too.
     pub is_tentative: bool,
@@ -103,7 +102,6 @@ impl Keyspace<'_> {
     }
 
     /// The length of this execution's records so far.
-    #[doc(hidden)]
     pub fn recorded_bytes(&self) -> usize {
         self.changes.as_ref().map_or(0, |changes| changes.records.len())
     }

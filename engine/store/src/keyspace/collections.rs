@@ -243,7 +243,6 @@ impl Keyspace<'_> {
 
     /// Draws other seeds than the same transaction's earlier steps, which have the same time and
     /// version.
-    #[doc(hidden)]
     #[must_use]
     pub fn after_steps(mut self, step_count: u32) -> Self {
         self.seeds_drawn = step_count.reverse_bits();

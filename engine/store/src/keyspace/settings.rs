@@ -98,14 +98,12 @@ impl CommandSettings {
 
 impl Keyspace<'_> {
     /// Whether the setting `read-only` is on.
-    #[doc(hidden)]
     #[inline]
     pub fn is_read_only(&self) -> bool {
         self.settings.is_read_only
     }
 
     /// The memory that a command may fill before it knows that it succeeds.
-    #[doc(hidden)]
     #[inline]
     pub fn temporary_bytes_max(&self) -> usize {
         match self.settings.size_limits.temporary_bytes_max.load(Relaxed) {
@@ -130,7 +128,6 @@ impl SizeLimitsCell {
     }
 
     /// Sets [`Keyspace::temporary_bytes_max`].
-    #[doc(hidden)]
     pub fn set_temporary_bytes_max(&self, bytes: usize) {
         self.temporary_bytes_max.store(bytes, Relaxed);
     }

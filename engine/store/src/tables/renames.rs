@@ -55,7 +55,6 @@ impl Tables {
 
     /// The same for a backup, whose scan has ended if it has no cursor. Also `None` if the backup
     /// lacks a renamed value of over `value_bytes_max`.
-    #[doc(hidden)]
     pub fn records_for_backup(
         &self,
         hasher: &KeyHasher,

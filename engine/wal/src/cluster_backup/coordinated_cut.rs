@@ -16,7 +16,6 @@ pub const CUT_ARGUMENT: &[u8] = b"CUT";
 
 /// The parameters of one attempt. The shards get them too, without the slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub struct CutPlan {
     /// How long a shard holds commits if it gets no `Release`: at most [`HOLD_LEASE`].
     pub lease: Duration,

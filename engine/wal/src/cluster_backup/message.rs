@@ -12,11 +12,9 @@ use crate::bytes::FieldReader;
 pub const HOLD_LEASE: Duration = Duration::from_secs(2);
 
 /// The upper half of the id of a backup that a node takes itself, for an RDB file.
-#[doc(hidden)]
 pub const OWN_BACKUP_ID_PREFIX: u64 = 0xffff_ffff << 32;
 
 /// The upper half of the id with which `piccolo import --follow` reads a cluster's changes.
-#[doc(hidden)]
 pub const IMPORT_ID_PREFIX: u64 = 0xffff_fffe << 32;
 
 /// The arguments with which `PICCOLO.RESTORE` returns the cluster's encoded locator. Release 0.3.0
@@ -35,11 +33,9 @@ pub const SETTINGS_QUERY: [&[u8]; 2] = [b"GET", b"SETTINGS"];
 /// The reply is 0 unless no leader executes writes and every command across slots has ended.
 /// Otherwise it is a positive number, which changes if the setting was off in between. While a
 /// member is too old to obey the setting, the reply is `ERR`.
-#[doc(hidden)]
 pub const READ_ONLY_QUERY: [&[u8]; 2] = [b"GET", b"READ-ONLY"];
 /// The arguments with which `PICCOLO.BACKUP` lists the names of the unreachable members for which
 /// [`READ_ONLY_QUERY`] waits, because they may hold popped elements.
-#[doc(hidden)]
 pub const POP_HOLDERS_QUERY: [&[u8]; 2] = [b"GET", b"POP-HOLDERS"];
 /// The settings that a restore of release 0.4.0 can store. The table of settings has the current
 /// ones.

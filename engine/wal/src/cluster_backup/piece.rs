@@ -5,8 +5,6 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 use piccolo_store::records::{NotARecord, Record};
 
-pub use crate::deprecated::piece::*;
-
 /// The origin of a piece's records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PieceKind {

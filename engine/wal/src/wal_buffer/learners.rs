@@ -46,7 +46,6 @@ impl LearnerCheckpoints {
 impl WalBuffer {
     /// Call before a snapshot of this size replaces a learner's entries. Returns true if the slot
     /// has become unlogged until the disk has time for it, and false if it is to be logged now.
-    #[doc(hidden)]
     pub fn queue_learner_snapshot(&mut self, slot: Slot, slot_bytes: usize) -> bool {
         if slot_bytes <= UNPACED_SLOT_BYTES_MAX {
             return false;
@@ -63,13 +62,11 @@ impl WalBuffer {
     }
 
     /// Whether the slot is unlogged only because its checkpoint as a learner is not written yet.
-    #[doc(hidden)]
     pub fn is_queued_learner(&self, slot: Slot) -> bool {
         self.learners.queued.contains(slot)
     }
 
     /// As [`Self::has_unlogged_slots`], without the queued learners.
-    #[doc(hidden)]
     pub fn has_unlogged_voters(&self) -> bool {
         self.unlogged_slots.len() > self.learners.queued.len()
     }

@@ -55,7 +55,6 @@ impl Batch {
     }
 
     /// As [`Self::write_request_without_body`], for a request with a [`Validity`].
-    #[doc(hidden)]
     pub fn write_limited_request_without_body(
         request: &Request<'_>,
         validity: Validity,

@@ -45,7 +45,6 @@ pub enum Acks {
 
 /// Which commands of a pipeline take effect in order although they are in different slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum PipelineOrder {
     /// No commands on single slots, as in Redis Cluster.
     Slot,
@@ -71,7 +70,6 @@ pub enum Atomicity {
 
 /// Whether leaders may gather on one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum LeaderPlacement {
     /// They gather while that saves round trips, and the node has CPU time to spare.
     #[default]
@@ -81,7 +79,6 @@ pub enum LeaderPlacement {
 }
 
 /// How a new cluster places replicas.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum PlacementMode {
     /// A node shares its slots with its teammates.
@@ -93,7 +90,6 @@ pub enum PlacementMode {
 
 /// Whether clients of other machines are denied while the default user needs no password.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum ProtectedMode {
     /// They get the error `DENIED`.
     Yes,

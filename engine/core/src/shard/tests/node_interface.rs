@@ -1,4 +1,4 @@
-//! A node and a shard, driven by the current and by the released interface.
+//! A node and its shard, without a driver.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::limits::PROTOCOL;
 use piccolo_schema::time::{Moment, Now};
 
-use crate::node::{Node, NodeAction, NodeConfig, NodeOutput, Observed, Persistence, TickInput};
-use crate::shard::{Shard, ShardConfig, SharedCounters};
+use crate::node::{Node, NodeAction, NodeConfig, NodeOutput, Persistence, TickInput};
+use crate::shard::{Shard, ShardConfig};
 
-/// Creates a cluster of one node, and calls `drive` on every tick until the node is ready.
-fn run_until_ready(drive: fn(&mut Node, &mut Shard, Now, &[SharedCounters])) {
+#[test]
+fn a_shard_gets_the_whole_view() {
     let (id, peer, mut now) = (NodeId(1), ([127, 0, 0, 1], 7380).into(), Now::default());
     let me = Me {
         name: "a".into(),
@@ -40,19 +40,7 @@ fn run_until_ready(drive: fn(&mut Node, &mut Shard, Now, &[SharedCounters])) {
         assert!(now.moment < Moment(10_000_000), "{reason}");
         now.moment = now.moment + Node::POLL_INTERVAL;
         shard.set_now(now);
-        drive(&mut node, &mut shard, now, &shared);
-        shard.turn();
-    }
-    let context = &shard.env.context;
-    assert!(context.members.majority && context.target.settled);
-    assert!(context.conditions.disks.is_member(id));
-    assert!(shard.maintenance.migrations.queue.is_paused);
-}
-
-#[test]
-fn a_shard_gets_the_whole_view() {
-    run_until_ready(|node, shard, now, shared| {
-        node.tick(now, TickInput::default(), shared, |_| None);
+        node.tick(now, TickInput::default(), &shared, |_| None);
         while let Some(output) = node.next_output() {
             match output {
                 NodeOutput::View(view) => shard.set_view(view),
@@ -60,27 +48,10 @@ fn a_shard_gets_the_whole_view() {
                 NodeOutput::Action(_) => {}
             }
         }
-    });
-}
-
-#[test]
-fn a_shard_gets_the_whole_view_from_a_released_driver() {
-    run_until_ready(|node, shard, now, shared| {
-        node.observe_clock(now, shared);
-        node.observe(now.moment, Observed::of(shared, 0));
-        node.observe_links(now.moment, shared);
-        node.advance(now.moment);
-        while let Some(action) = node.next_action() {
-            if let NodeAction::Control(control) = action {
-                shard.control(control);
-            }
-        }
-    });
-}
-
-#[test]
-fn a_program_without_shards_is_observed_through_the_public_gauges() {
-    let shared = [SharedCounters::default()];
-    shared[0].slots_unrouted.set(5);
-    assert_eq!(Observed::of(&shared, 0).unrouted, 5);
+        shard.turn();
+    }
+    let context = &shard.env.context;
+    assert!(context.members.majority && context.target.settled);
+    assert!(context.conditions.disks.is_member(id));
+    assert!(shard.maintenance.migrations.queue.is_paused);
 }

@@ -18,7 +18,6 @@ use crate::shard::clients::session::Pause;
 use crate::shard::{ConnectionId, NoSiblings, Shard, ShardConfig, SharedCounters};
 
 /// Answers the clients of a shard while a script blocks it.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct BusyResponder {
     /// Accepts clients, takes their input and has their output. It must not run a turn.

@@ -198,7 +198,6 @@ impl<'a> Iterator for StreamFields<'a> {
 
 /// The value of an entry's field.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum FieldValue<'a> {
     /// Any bytes.
     String(&'a [u8]),

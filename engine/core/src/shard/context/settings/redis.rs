@@ -11,7 +11,6 @@ pub struct RedisSettings {
     /// The settings that CONFIG SET has changed.
     changed_names: Arc<Mutex<BTreeSet<String>>>,
     /// The file for CONFIG REWRITE.
-    #[doc(hidden)]
     pub config_file: Option<PathBuf>,
     /// False once `piccolo serve` has taken over the data directory.
     pub(crate) is_redis_server: bool,
@@ -22,7 +21,6 @@ pub struct RedisSettings {
 
 impl RedisSettings {
     /// The directive that sets the fsync policy whatever `appendonly` and `appendfsync` say.
-    #[doc(hidden)]
     pub const SYNC_OVERRIDE: &str = "piccolo-sync";
 
     /// `directives` has names in lower case, with their values for CONFIG GET; `piccolo serve` has
@@ -49,14 +47,12 @@ impl RedisSettings {
     }
 
     /// The current value of a directive; empty if it is not set.
-    #[doc(hidden)]
     pub fn directive(&self, name: &str) -> String {
         self.directives().get(name).cloned().unwrap_or_default()
     }
 
     /// Whether Redis would keep its keys across a stop without options. It finds them only after a
     /// final save.
-    #[doc(hidden)]
     pub fn saves_at_stop(&self) -> bool {
         !self.directive("save").trim().is_empty()
             || self.directive("appendonly").eq_ignore_ascii_case("yes")

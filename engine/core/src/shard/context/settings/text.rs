@@ -33,7 +33,7 @@ pub fn normalize(syntax: Syntax, value: &[u8]) -> Result<String, String> {
         Syntax::Memory => {
             Ok(parse_memory_size(value).ok_or("argument must be a memory value")?.to_string())
         }
-        _ => Ok(String::from_utf8_lossy(value).into_owned()),
+        Syntax::Text => Ok(String::from_utf8_lossy(value).into_owned()),
     }
 }
 

@@ -13,7 +13,6 @@ pub const TARGET_CONNECTIONS_MAX: usize = 4;
 /// The answer is the target's replies. If the connection fails, an `IOERR` error follows those that
 /// have arrived.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct TargetRequest {
     /// The host and port, in the first request of a MIGRATE. That request only logs in and selects
     /// the database, so it can be repeated. Later requests must use the same connection.
