@@ -7,8 +7,7 @@
 //! node, so the second ballot proposes whatever the first may have decided. Only the node that
 //! chose the id counts as the creator.
 //!
-//! The cluster's locator is part of the proposed value. Older nodes would drop it, so to them a
-//! node that has accepted a locator other than the plain one takes no part, nor do they to it.
+//! The cluster's locator is part of the proposed value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -277,16 +276,8 @@ impl Bootstrap {
         &self.accepted_locator
     }
 
-    /// Whether `member` can read this node's Paxos state.
-    pub(crate) fn is_readable_by(&self, member: &Member) -> bool {
-        member.has_locator() || self.accepted_locator.is_plain()
-    }
-
-    /// The locator for a new id: plain beside an older node, or else what any node has requested.
+    /// The locator for a new id: what any node has requested.
     fn new_locator(&self, own: &LocatorRequest) -> Locator {
-        if !self.nodes.values().all(|node| node.member.has_locator()) {
-            return Locator::default();
-        }
         let requests =
             self.acceptors().0.into_iter().map(|it| &it.latest_join_message.locator_request);
         requests.fold(own.clone(), LocatorRequest::or).with_defaults()
@@ -295,8 +286,8 @@ impl Bootstrap {
     /// The other nodes that take part, and the quorum size: the highest that any of them or we
     /// expect.
     fn acceptors(&self) -> (Vec<&BootstrapNode>, usize) {
-        let nodes = self.nodes.values().filter(|node| self.is_readable_by(&node.member));
-        let participants: Vec<_> = nodes.filter(|node| node.is_participant()).collect();
+        let participants: Vec<_> =
+            self.nodes.values().filter(|node| node.is_participant()).collect();
         let most = participants
             .iter()
             .map(|node| node.latest_join_message.expected_nodes)

@@ -10,7 +10,6 @@ mod cluster_name;
 mod create;
 mod dispatch;
 mod dissemination;
-mod encryption;
 mod failure_detection;
 mod heartbeat;
 mod join;
@@ -49,7 +48,6 @@ use crate::failure_detector::FailureDetector;
 use crate::member::{Member, State, check_name, check_zone, is_unicast_destination};
 use crate::mismatch::{ClusterNames, Passwords, Refused};
 use crate::name_checks::NameChecks;
-use crate::older_nodes::OlderNodes;
 use crate::pending_join::PendingJoin;
 use crate::protocol::auth::{Authenticator, Keys};
 use crate::protocol::cipher::Salt;
@@ -150,13 +148,11 @@ pub struct Gossip {
     locator: Locator,
     locator_request: LocatorRequest,
     locator_conflict: Option<LocatorConflict>,
-    /// A member before 0.7.0 would make the cluster give up its teams, and copy most of its data.
-    requires_teams: bool,
     refuses_old_members: bool,
     /// The cluster has retired this node, and has not stored its return.
     is_retired: bool,
     cluster_names: ClusterNames,
-    /// `None` unless the caller has set them: this node then compares none, as older releases do.
+    /// `None` unless the caller has set them: this node then compares none.
     passwords: Option<Passwords>,
     refused: Option<Refused>,
     phase: LifecyclePhase,
@@ -190,11 +186,12 @@ pub struct Gossip {
     rng: Xoshiro256PlusPlus,
     timers: Timers,
     authenticator: Authenticator,
-    older_nodes: OlderNodes,
     /// The actions that await the caller: datagrams, events, and requests to resolve the seeds.
     outbox: VecDeque<Action>,
     /// The counters, except those that the failure detector keeps.
     stats: Stats,
+    /// See [`Self::force_long_heartbeats`].
+    long_heartbeats_to: Option<SocketAddr>,
     /// This node's status, sent with heartbeats.
     own_status_report: NodeReport,
     /// The sender and the report of the latest heartbeat request, if it had a report.
@@ -256,7 +253,6 @@ impl Gossip {
             locator: Locator::default(),
             locator_request: LocatorRequest::exactly(Locator::plain()),
             locator_conflict: None,
-            requires_teams: false,
             refuses_old_members: false,
             is_retired: false,
             cluster_names: ClusterNames::default(),
@@ -279,9 +275,9 @@ impl Gossip {
             rng,
             timers,
             authenticator: Authenticator::new(salt),
-            older_nodes: OlderNodes::new(id),
             outbox: VecDeque::new(),
             stats: Stats::default(),
+            long_heartbeats_to: None,
             own_status_report: NodeReport::default(),
             last_request_report: None,
             last_report_request: None,
@@ -315,11 +311,10 @@ impl Gossip {
         }
     }
 
-    /// Sets the cluster keys: the first key signs or encrypts outgoing datagrams, and an incoming
-    /// datagram must verify with any of them. `None` turns both off. Encryption needs the feature
-    /// bit [`ENCRYPTED_GOSSIP`](piccolo_schema::features::ENCRYPTED_GOSSIP).
+    /// Sets the cluster keys: the first key encrypts outgoing datagrams, and an incoming datagram
+    /// must verify with any of them. `None` turns both off.
     pub fn set_keys(&mut self, keys: Option<Keys>) {
-        self.authenticator.set_keys(keys, self.me().can_decrypt());
+        self.authenticator.set_keys(keys);
     }
 
     /// Handles one datagram that arrived from `from`.
@@ -338,7 +333,7 @@ impl Gossip {
         // A dual-stack socket reports IPv4 senders as `::ffff:10.0.0.1`, but seeds and members are
         // known by their IPv4 addresses.
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        let result = self.verify_and_decode(now, from, datagram).and_then(|(message, number)| {
+        let result = self.verify_and_decode(datagram).and_then(|(message, number)| {
             self.check_replay(now, from, &message, number)?;
             self.dispatch_unless_mismatched(now, from, message)
         });
@@ -371,7 +366,6 @@ impl Gossip {
             }
         }
         self.expire_suspicions(now);
-        self.older_nodes.expire(now);
     }
 
     /// When [`advance`](Self::advance) next has work, so that the caller can sleep until then.
@@ -593,10 +587,9 @@ impl Gossip {
             Credentials { name, proofs }
         };
         let message = Message { cluster, from, from_name, to: to_id, updates, body, credentials };
-        let protection = self.protection_for(to, to_id);
-        let overhead = self.authenticator.overhead_bytes(protection);
+        let overhead = self.authenticator.overhead_bytes();
         let (payload, count) = encode_fitting(&message, self.config.datagram_bytes_max - overhead);
-        let datagram = self.authenticator.protect(payload, protection);
+        let datagram = self.authenticator.protect(payload);
         self.stats.datagrams_out += 1;
         self.stats.bytes_out += datagram.len() as u64;
         self.outbox.push_back(Action::Send { to, datagram });

@@ -100,18 +100,9 @@ impl State {
 }
 
 impl Member {
-    /// Whether it can use a locator other than the plain one.
-    pub(crate) fn has_locator(&self) -> bool {
-        self.features & features::LOCATOR != 0
-    }
-
     /// Whether it was started with `--cache`.
     pub const fn is_cache(&self) -> bool {
         features::has(self.features, features::CACHE)
-    }
-
-    pub(crate) const fn can_decrypt(&self) -> bool {
-        self.features & features::ENCRYPTED_GOSSIP != 0
     }
 
     /// Whether its name is still reserved: it was not removed and did not leave permanently. A

@@ -18,7 +18,6 @@ pub(crate) struct Table {
     /// The name of each member, by id.
     names_by_id: BTreeMap<NodeId, String>,
     live_count: usize,
-    live_without_encryption_count: usize,
     /// The number of members in the state `Left`: they left gracefully or were removed.
     left_count: usize,
     /// For each hash range of names: the XOR of its members' digests, for anti-entropy.
@@ -34,7 +33,6 @@ impl Default for Table {
             members,
             names_by_id,
             live_count: 0,
-            live_without_encryption_count: 0,
             left_count: 0,
             range_digests: [0; DIGEST_RANGES],
             retired: BTreeSet::new(),
@@ -101,10 +99,6 @@ impl Table {
         self.live_count
     }
 
-    pub(crate) const fn has_live_member_without_encryption(&self) -> bool {
-        self.live_without_encryption_count > 0
-    }
-
     /// One hash of the whole table, equal for equal tables. Omits members that left gracefully and
     /// hold no data, which nodes forget at different times.
     pub(crate) fn digest(&self) -> u64 {
@@ -122,9 +116,6 @@ impl Table {
         let update = |count: &mut usize| *count = if is_added { *count + 1 } else { *count - 1 };
         if member.state.is_live() {
             update(&mut self.live_count);
-            if !member.can_decrypt() {
-                update(&mut self.live_without_encryption_count);
-            }
         }
         if member.state == State::Left {
             update(&mut self.left_count);

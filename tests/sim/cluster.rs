@@ -188,12 +188,6 @@ impl Host {
         if is_affected { self.stalled_until } else { Moment(0) }
     }
 
-    fn missing_features(&self) -> u64 {
-        // A real node sends long heartbeats only now and then. One node always gets them.
-        let heartbeats = if self.index == 1 { features::SHORT_HEARTBEATS } else { 0 };
-        heartbeats | self.unknown_features
-    }
-
     /// The address at which other nodes reach this host.
     pub fn address(&self) -> SocketAddr {
         peer_address(self.index)
@@ -311,7 +305,7 @@ impl Instance {
             host.drive.as_ref().map_or(Persistence::Nothing, |drive| drive.persistence);
         let disk = if persistence == Persistence::Keys { features::DATA_DIRECTORY } else { 0 };
         let cache = if host.is_cache { features::CACHE } else { 0 };
-        let features = Release::supported_features(host.compatible_with) & !host.missing_features()
+        let features = Release::supported_features(host.compatible_with) & !host.unknown_features
             | disk
             | cache;
         let me = Me {
@@ -343,6 +337,8 @@ impl Instance {
         let shards = host.build_shards(id, &shared, now);
         let shards = shards.into_iter().map(|it| ShardThread::new(it, host, time.now)).collect();
         gossip.set_keys(host.keys.clone());
+        // A real node sends long heartbeats only now and then. One node always gets them.
+        gossip.force_long_heartbeats(peer_address(1));
         let config = NodeConfig { keeps: persistence, down_grace: host.down_grace };
         let mut node = Node::new(config, gossip, moment);
         if host.unknown_features != 0 {

@@ -4,7 +4,6 @@
 use std::cmp::Ordering;
 use std::net::SocketAddr;
 
-use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -14,16 +13,10 @@ use crate::member::{Member, State, common_versions};
 use crate::name_checks::CheckStep;
 use crate::protocol::message::{Body, Refusal};
 use crate::protocol::reject::Reject;
-use crate::protocol::versions::VERSION_WITH_TEAMS;
 use crate::succession::Succession;
 use crate::timers::Timer;
 
 impl Gossip {
-    /// Sets whether nodes that know no teams are refused.
-    pub fn require_teams(&mut self, are_required: bool) {
-        self.requires_teams = are_required;
-    }
-
     /// Admits a newcomer and sends it the table, refuses it, or starts a name conflict check. Of
     /// the refusals, only a full table is an error.
     pub(super) fn admit(
@@ -50,10 +43,6 @@ impl Gossip {
             return Ok(());
         }
         if self.refuse_if_old((from, id), update.features) {
-            return Ok(());
-        }
-        if self.requires_teams && update.features & RELEASE_0_7 == 0 {
-            self.refuse(from, id, Refusal::Version((VERSION_WITH_TEAMS, VERSION_WITH_TEAMS)));
             return Ok(());
         }
         let known = self.table.get(&update.name);

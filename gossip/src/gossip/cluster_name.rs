@@ -6,7 +6,6 @@
 
 use std::net::SocketAddr;
 
-use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::ids::NodeId;
 
 use super::Gossip;
@@ -50,7 +49,7 @@ impl Gossip {
         {
             return None;
         }
-        // It was admitted in a race, or by an older member. It may have the only replica of a slot.
+        // It was admitted in a race, and may have the only replica of a slot.
         let serves = |member: &Member| member.said != State::Joining;
         if message.cluster == self.cluster && self.live_peer(message.from).is_some_and(serves) {
             return None;
@@ -73,17 +72,17 @@ impl Gossip {
         }
     }
 
-    /// An older member admits any name. So a newcomer contacts a few of the newer members in its
-    /// welcome at once, which refuse a wrong name before the newcomer serves.
+    /// A member that has not learned the name yet admits any. So its newcomer contacts a few other
+    /// members at once, which refuse a wrong name before the newcomer serves.
     pub(super) fn members_to_show_name(&self, message: &Message) -> Vec<(SocketAddr, NodeId)> {
         let is_unchecked =
             matches!(message.body, Body::Welcome(_)) && message.credentials.name.is_none();
         if !is_unchecked || self.cluster_names.own.is_none() {
             return Vec::new();
         }
-        let compares = |it: &&Member| it.state.is_live() && it.features & RELEASE_0_7 != 0;
         let others = message.updates.iter().filter(|it| it.id != self.id && it.id != message.from);
-        others.filter(compares).take(self.config.gossip_fanout).map(|it| (it.peer, it.id)).collect()
+        let live = others.filter(|it| it.state.is_live());
+        live.take(self.config.gossip_fanout).map(|it| (it.peer, it.id)).collect()
     }
 
     fn live_peer(&self, id: NodeId) -> Option<&Member> {

@@ -64,7 +64,6 @@ impl Gossip {
             self.random_duration_up_to(self.config.founder_silence) + self.config.join_retry;
         let takes_part = self.bootstrap.expected_nodes > 0
             && join.expected_nodes > 0
-            && self.bootstrap.is_readable_by(&member)
             && !self.knows_cluster(now);
         let changed = takes_part && self.bootstrap.promise_and_accept(now, to, &join, backoff);
         self.bootstrap.record_node_and_join(now, member, join);

@@ -15,29 +15,23 @@ use super::merge::UpdateSource;
 use super::{Gossip, LifecyclePhase};
 use crate::member::State;
 use crate::protocol::auth::AuthFault;
-use crate::protocol::envelope;
-use crate::protocol::message::{Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Message};
+use crate::protocol::message::{
+    Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Message, Refusal,
+};
 use crate::protocol::reject::{Malformed, Reject};
 use crate::protocol::wire::decode;
 
 impl Gossip {
-    /// Authenticates and decodes a datagram, and records whether its sender can decrypt. Returns
-    /// the message and its anti-replay sequence number.
-    pub(super) fn verify_and_decode(
-        &mut self,
-        now: Moment,
-        from: SocketAddr,
-        datagram: &[u8],
-    ) -> Result<(Message, u64), Reject> {
+    /// Authenticates and decodes a datagram. Returns the message and its anti-replay sequence
+    /// number.
+    pub(super) fn verify_and_decode(&mut self, datagram: &[u8]) -> Result<(Message, u64), Reject> {
         let (bytes, bytes_max) = (datagram.len(), self.config.datagram_bytes_max);
         if bytes > bytes_max {
             return Err(Reject::TooLong { bytes, bytes_max });
         }
         let opened = self.authenticator.open(datagram)?;
         let message = decode(&opened.payload).map_err(Reject::Malformed)?;
-        let message = self.resolve_short_heartbeat(message)?;
-        self.detect_older_node(now, from, &message, opened.was_encrypted);
-        Ok((message, opened.sequence))
+        Ok((self.resolve_short_heartbeat(message)?, opened.sequence))
     }
 
     /// Checks a message's sequence number against the sender's replay window.
@@ -55,10 +49,6 @@ impl Gossip {
     ) -> Result<(), Reject> {
         if message.from == self.id {
             return Err(Reject::FromOurselves);
-        }
-        if let Some(tag) = envelope::tag_of(message.to) {
-            self.repeat_first_contact(now, tag, message.from);
-            return Err(AuthFault::Undated.into());
         }
         self.authenticator
             .drop_stale_windows(self.config.members_max, |id| self.table.with_id(id).is_some());
@@ -193,8 +183,8 @@ impl Gossip {
             Body::Join(ref join) => {
                 let update = message.sender_update().ok_or(Reject::Malformed(Malformed::Update))?;
                 if join.wanted_cluster == self.cluster {
-                    if let Some(why) = self.locator_refusal(&update, &join.locator_request) {
-                        self.refuse(from, update.id, why);
+                    if join.locator_request.check(&self.locator).is_err() {
+                        self.refuse(from, update.id, Refusal::Locator(self.locator.clone()));
                         return Ok(());
                     }
                     return self.admit(now, from, update);

@@ -1,14 +1,13 @@
 //! Transport of the lease heartbeats. The caller decides when to send them and what an epoch means.
 //! Heartbeats carry no membership updates, and change no member's state.
 //!
-//! Members that support it get the short form, which can hold a reply and a request at once. It
-//! contains no ids: one number that both ends can compute identifies sender, receiver and cluster.
-//! A member that does not reply gets the long form, because another node may have its address by
-//! now and must be able to see that the heartbeat is not for it.
+//! Members normally get the short form, which can hold a reply and a request at once. It contains
+//! no ids: one number that both ends can compute identifies sender, receiver and cluster. A member
+//! that does not reply gets the long form, because another node may have its address by now and
+//! must be able to see that the heartbeat is not for it.
 
 use std::net::SocketAddr;
 
-use piccolo_schema::features::SHORT_HEARTBEATS;
 use piccolo_schema::ids::{ClusterId, NodeId};
 
 use super::Gossip;
@@ -23,22 +22,15 @@ impl Gossip {
     /// Sends a heartbeat to a member. The reply to a request arrives as
     /// [`Event::Supported`].
     pub fn send_heartbeat(&mut self, to: SocketAddr, id: NodeId, beat: HeartbeatMessage) {
-        self.send_heartbeat_with_clock(to, id, beat, None);
+        self.send_heartbeat_reply(to, id, beat, None, false);
     }
 
-    /// As [`Self::send_heartbeat`], with a clock reading for the reply. Older nodes ignore it.
-    pub fn send_heartbeat_with_clock(
-        &mut self,
-        to: SocketAddr,
-        id: NodeId,
-        beat: HeartbeatMessage,
-        clock: Option<ClockReading>,
-    ) {
-        self.send_heartbeat_reply(to, id, beat, clock, false);
+    /// Sends only the long form to this address. For simulations, where that form is too rare.
+    pub fn force_long_heartbeats(&mut self, to: SocketAddr) {
+        self.long_heartbeats_to = Some(to);
     }
 
-    /// As [`Self::send_heartbeat_with_clock`], and tells the member whether the reply's grant is a
-    /// [long](piccolo_schema::features::LONG_LEASES) one.
+    /// As [`Self::send_heartbeat`], with a clock reading and the length of the grant in the reply.
     pub fn send_heartbeat_reply(
         &mut self,
         to: SocketAddr,
@@ -47,8 +39,7 @@ impl Gossip {
         clock: Option<ClockReading>,
         is_grant_long: bool,
     ) {
-        let known = self.table.with_id(id);
-        let reads_short = known.is_some_and(|member| member.features & SHORT_HEARTBEATS != 0);
+        let reads_short = self.table.with_id(id).is_some() && self.long_heartbeats_to != Some(to);
         if reads_short && beat.question.is_none_or(|question| question.asks) {
             let pair_tag = sender_receiver_cluster_tag(self.id, id, self.cluster);
             let report = beat.question.and_then(|question| question.report).map(|base| {
@@ -169,11 +160,11 @@ mod tests {
     }
 
     /// Two members of one cluster, of which the second has these features.
-    fn two_members(features: u64) -> [Gossip; 2] {
+    fn two_members(is_long: bool) -> [Gossip; 2] {
         let (mut us, mut other) = (single_node_cluster("us"), single_node_cluster("other"));
         (us.id, other.id) = (US, OTHER);
-        let theirs = Member { features, ..member("other", OTHER.0) };
-        us.merge(Moment(1), OTHER, vec![theirs], UpdateSource::Gossip);
+        us.long_heartbeats_to = is_long.then(|| member("us", 1).peer);
+        us.merge(Moment(1), OTHER, vec![member("other", OTHER.0)], UpdateSource::Gossip);
         other.merge(Moment(1), US, vec![member("us", US.0)], UpdateSource::Gossip);
         [us, other].map(|mut gossip| {
             while gossip.next_action().is_some() {}
@@ -207,8 +198,8 @@ mod tests {
     fn one_short_heartbeat_gives_the_same_events_as_two_long_ones() {
         let address = member("us", 1).peer;
         let answer = HeartbeatReply { sent: Moment(7000), epoch: 3 };
-        for (features, count) in [(SHORT_HEARTBEATS, 1), (0, 2)] {
-            let [mut us, mut other] = two_members(features);
+        for (is_long_form, count) in [(false, 1), (true, 2)] {
+            let [mut us, mut other] = two_members(is_long_form);
             us.set_report(full_report());
             let question = question(Some(full_report()));
             us.send_heartbeat(
@@ -238,10 +229,10 @@ mod tests {
         };
         let answer = Some(HeartbeatReply { sent: Moment(7000), epoch: 3 });
         let beat = HeartbeatMessage { question: None, answer };
-        for features in [SHORT_HEARTBEATS, 0] {
-            let [mut us, mut other] = two_members(features);
+        for is_long_form in [false, true] {
+            let [mut us, mut other] = two_members(is_long_form);
             for clock in [Some(reading), None] {
-                us.send_heartbeat_with_clock(member("us", 1).peer, OTHER, beat, clock);
+                us.send_heartbeat_reply(member("us", 1).peer, OTHER, beat, clock, false);
                 deliver(&mut other, &datagrams(&mut us));
                 assert_eq!(other.take_reply_clock(US), clock);
             }
@@ -252,8 +243,8 @@ mod tests {
     fn both_forms_of_a_reply_tell_the_length_of_the_grant() {
         let answer = Some(HeartbeatReply { sent: Moment(7000), epoch: 3 });
         let beat = HeartbeatMessage { question: None, answer };
-        for features in [SHORT_HEARTBEATS, 0] {
-            let [mut us, mut other] = two_members(features);
+        for is_long_form in [false, true] {
+            let [mut us, mut other] = two_members(is_long_form);
             for is_long in [true, false] {
                 us.send_heartbeat_reply(member("us", 1).peer, OTHER, beat, None, is_long);
                 deliver(&mut other, &datagrams(&mut us));
@@ -265,7 +256,7 @@ mod tests {
     /// Another node may have the address by now, and must be able to see which node is meant.
     #[test]
     fn an_unresponsive_member_gets_the_long_form() {
-        let [mut us, mut other] = two_members(SHORT_HEARTBEATS);
+        let [mut us, mut other] = two_members(false);
         let question = Some(HeartbeatQuery { asks: false, ..question(None) });
         us.send_heartbeat(member("us", 1).peer, OTHER, HeartbeatMessage { question, answer: None });
         let sent = datagrams(&mut us);
@@ -280,7 +271,7 @@ mod tests {
     /// bytes per second and peer.
     #[test]
     fn a_heartbeat_of_a_node_that_runs_for_a_day_takes_some_thirty_bytes() {
-        let [mut us, _] = two_members(SHORT_HEARTBEATS);
+        let [mut us, _] = two_members(false);
         let (question, answer) =
             (question(None), HeartbeatReply { sent: Moment(90_000_000_000), epoch: 1 });
         for (question, answer, bytes_max) in [
@@ -296,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_short_heartbeat_with_a_wrong_sender_receiver_or_cluster_is_dropped() {
-        let [mut us, mut other] = two_members(SHORT_HEARTBEATS);
+        let [mut us, mut other] = two_members(false);
         let beat = HeartbeatMessage { question: Some(question(None)), answer: None };
         us.send_heartbeat(member("us", 1).peer, OTHER, beat);
         let sent = datagrams(&mut us);

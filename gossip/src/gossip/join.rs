@@ -191,11 +191,7 @@ impl Gossip {
         (cluster, locator): (ClusterId, Locator),
         members: Vec<Member>,
     ) {
-        // An older member admits a newcomer whatever it has requested.
         if !self.accept_locator(&locator) {
-            if let Some(choice) = self.pending_join.current_choice(now, &self.config) {
-                self.withdraw_join(choice);
-            }
             return;
         }
         let Some(members) = self.pending_join.collect_welcome(by, members, self.config.members_max)

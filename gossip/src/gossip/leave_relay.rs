@@ -1,7 +1,6 @@
 //! Transport of an operator's leave requests and their answers. The caller authorizes, repeats and
 //! answers them. A node that has left still sends and receives them, to report the outcome.
 
-use piccolo_schema::features::{self, RELEASE_0_7};
 use piccolo_schema::ids::NodeId;
 
 use super::Gossip;
@@ -10,11 +9,9 @@ use crate::protocol::message::{Body, Message};
 use crate::protocol::reject::Reject;
 
 impl Gossip {
-    /// Sends `message` to a member. Does nothing unless both nodes know such messages.
+    /// Sends `message` to a member.
     pub fn send_leave_message(&mut self, to: NodeId, message: LeaveMessage) {
-        if let Some(member) = self.table.with_id(to)
-            && features::has(member.features & self.me().features, RELEASE_0_7)
-        {
+        if let Some(member) = self.table.with_id(to) {
             self.send(member.peer, to, Body::Leave(message), Vec::new());
         }
     }

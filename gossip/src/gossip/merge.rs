@@ -73,10 +73,6 @@ impl Gossip {
         match Succession::of(&update, known) {
             Succession::ByPrecedence => {}
             Succession::Replaces { generation } => return self.replace(now, update, generation),
-            Succession::Reserved if self.is_admitted_by_old_member(sender, &update, known) => {
-                let generation = update.generation_taking_over(known);
-                return self.replace(now, update, generation);
-            }
             Succession::Reserved | Succession::Conflicting => return,
         }
         match update.cmp_precedence(known) {

@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 
-use piccolo_schema::features::{KEPT_DIRECTORY, RELEASE_0_7};
+use piccolo_schema::features::KEPT_DIRECTORY;
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::time::Moment;
 
@@ -98,14 +98,11 @@ impl Gossip {
         Reject::Mismatch(mismatch)
     }
 
-    /// Keeps a newcomer out of a cluster that has refused it, whose older members would admit it.
+    /// Keeps a newcomer out of a cluster that has refused it, although some member would admit it.
     /// Members may differ in their passwords, so one that has compared them overrules the others.
     fn check_not_excluded(&mut self, now: Moment, message: &Message) -> Result<(), Reject> {
         let (cluster, refusals) = (message.cluster, &mut self.pending_join.refusals);
-        if !self.cluster.is_some()
-            && matches!(message.body, Body::MembershipClaim(_))
-            && message.sender_update().is_some_and(|it| it.features & RELEASE_0_7 != 0)
-        {
+        if !self.cluster.is_some() && matches!(message.body, Body::MembershipClaim(_)) {
             refusals.accepts_passwords = cluster;
         }
         if refusals.excludes(now, cluster) {
@@ -179,7 +176,7 @@ impl Gossip {
     }
 
     fn stop_refused(&mut self, now: Moment, refused: Refused) {
-        // An older member has admitted this node, which would otherwise stay on its list as dead.
+        // Some member has admitted this node, which would otherwise stay on its list as dead.
         if self.phase == LifecyclePhase::Member && self.me().features & KEPT_DIRECTORY == 0 {
             self.finish_leave(now);
         }

@@ -10,11 +10,10 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::release::Release;
 
 use super::Gossip;
-use super::locator::VERSION_WITH_LOCATORS;
 use crate::action::Fatal;
 use crate::member::Member;
 use crate::protocol::message::Refusal;
-use crate::protocol::versions;
+use crate::protocol::versions::{self, VERSION_IN_REFUSALS};
 
 impl Gossip {
     /// Sets whether this node refuses the nodes whose feature bits are those of a release before
@@ -32,8 +31,7 @@ impl Gossip {
     pub(super) fn refuse_if_old(&mut self, (to, id): (SocketAddr, NodeId), features: u64) -> bool {
         let is_refused = self.refuses_old_members && Release::is_too_old(features);
         if is_refused {
-            // Every release answers this version with the advice to upgrade.
-            let version = (VERSION_WITH_LOCATORS, VERSION_WITH_LOCATORS);
+            let version = (VERSION_IN_REFUSALS, VERSION_IN_REFUSALS);
             self.refuse(to, id, Refusal::Version(versions::advertised(version, features)));
         }
         is_refused

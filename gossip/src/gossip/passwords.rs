@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use piccolo_schema::features::{KEPT_DIRECTORY, RELEASE_0_7};
+use piccolo_schema::features::KEPT_DIRECTORY;
 use piccolo_schema::ids::NodeId;
 
 use super::Gossip;
@@ -91,7 +91,7 @@ impl Gossip {
 
     /// A joining node may lack the cluster's users, and a silent member's address may be reused.
     fn compares_passwords_with(&self, id: NodeId) -> bool {
-        let compares = |it: &Member| it.state == State::Alive && it.features & RELEASE_0_7 != 0;
+        let compares = |it: &Member| it.state == State::Alive;
         compares(self.me()) && self.table.with_id(id).is_some_and(compares)
     }
 

@@ -236,7 +236,6 @@ impl Gossip {
     /// has admitted one of them: it has entered the cluster of its roster by itself.
     ///
     /// The driver compares `--cache` with the roster, so a node that lists other members is right.
-    /// Earlier releases do not compare, and once in a cluster they obey only `NotInRoster`.
     pub(super) fn check_cache_mode(
         &mut self,
         by: SocketAddr,

@@ -8,8 +8,7 @@ use crate::protocol::message::Body;
 use crate::protocol::node_report::NodeReport;
 
 impl Gossip {
-    /// Asks `relay`, which must have [the feature](piccolo_schema::features::RELAYED_REPORTS), for
-    /// the report of `member`.
+    /// Asks `relay` for the report of `member`.
     pub fn request_report(&mut self, relay: NodeId, member: NodeId) {
         self.send_to_member(relay, Body::ReportRequest(member));
     }

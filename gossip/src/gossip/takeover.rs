@@ -4,7 +4,6 @@
 
 use std::net::SocketAddr;
 
-use piccolo_schema::features::DURABLE_VOTERS;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -82,21 +81,6 @@ impl Gossip {
         let refusal = NameRefusal::new(now, fault, holder, (from, update.id), self.cluster);
         self.takeovers.sent.record(refusal);
         None
-    }
-
-    /// Whether a member whose release reserves no names has given `holder`'s name to a node that
-    /// serves. That node leads slots, so the permission for its takeover would never come.
-    pub(super) fn is_admitted_by_old_member(
-        &self,
-        sender: NodeId,
-        update: &Member,
-        holder: &Member,
-    ) -> bool {
-        let is_old = |it: &Member| it.state.is_live() && it.features & DURABLE_VOTERS == 0;
-        self.table.with_id(sender).is_some_and(is_old)
-            && update.state == State::Alive
-            && update.cmp_instance(holder).is_gt()
-            && (!holder.state.is_live() || holder.peer == update.peer)
     }
 
     /// Checks the name of a sender that considers itself a member, as one does that has resumed

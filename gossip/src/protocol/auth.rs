@@ -1,4 +1,4 @@
-//! Datagram authentication: a MAC or encryption proves that the sender has the cluster key, and a
+//! Datagram authentication: encryption proves that the sender has the cluster key, and a
 //! sequence number protects against replays.
 
 use std::borrow::Cow;
@@ -12,13 +12,7 @@ use siphasher::sip128::{Hasher128, SipHasher24};
 use subtle::ConstantTimeEq;
 
 use super::cipher::{Cipher, ENCRYPTION_BYTES, Salt};
-use super::envelope::{self, ENVELOPE_BYTES_MAX};
-
-/// Bytes that authentication adds to a clear-text datagram: the sequence number and the MAC.
-pub const AUTH_BYTES: usize = 8 + MAC_BYTES;
-
-/// Most bytes that any [`Protection`] adds to a datagram.
-pub(crate) const OVERHEAD_BYTES_MAX: usize = ENCRYPTION_BYTES + ENVELOPE_BYTES_MAX + AUTH_BYTES;
+use super::envelope;
 
 const MAC_BYTES: usize = 16;
 const KEY_BYTES: usize = 16;
@@ -31,7 +25,7 @@ const KEYS_MAX: usize = 2;
 const REPLAY_WINDOW_WORDS: usize = 16;
 const REPLAY_WINDOW_BITS: u64 = REPLAY_WINDOW_WORDS as u64 * 64;
 
-/// The keys that the nodes of a cluster share. The first one signs; any of them verifies.
+/// The keys that the nodes of a cluster share. The first one encrypts and signs; any of them verifies.
 ///
 /// The MAC is 128-bit SipHash-2-4. Gossip derives its encryption keys from these keys.
 #[derive(Clone, PartialEq, Eq)]
@@ -156,31 +150,18 @@ const DATAGRAM_MAC_PURPOSE: u8 = b'd';
 /// The MAC purpose for fingerprints, so that they reveal nothing about any other MAC.
 const KEY_FINGERPRINT_MAC_PURPOSE: u8 = b'f';
 
-/// The form of an outgoing datagram.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Protection {
-    /// Clear text, with a MAC if there are keys.
-    Signed,
-    Encrypted,
-    /// Encrypted, and inside a signed [`envelope`].
-    Envelope {
-        tag: u64,
-    },
-}
-
 /// The content of an authentic datagram.
 #[derive(Debug)]
 pub(crate) struct Opened<'a> {
     pub(crate) payload: Cow<'a, [u8]>,
     pub(crate) sequence: u64,
-    pub(crate) was_encrypted: bool,
 }
 
-/// Signs or encrypts outgoing datagrams, and verifies or decrypts incoming ones.
+/// Encrypts outgoing datagrams and decrypts incoming ones, if there are keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Authenticator {
     keys: Option<Keys>,
-    /// One for each key; none if this node lacks the feature bit for encryption.
+    /// One for each key.
     ciphers: Vec<Cipher>,
     salt: Salt,
     /// Sequence number of the last datagram. It is also a nonce, so it must never be reset.
@@ -201,9 +182,8 @@ impl Authenticator {
         Self { salt, ..Self::default() }
     }
 
-    pub(crate) fn set_keys(&mut self, keys: Option<Keys>, with_encryption: bool) {
-        let cipher_keys = keys.iter().filter(|_| with_encryption).flat_map(|keys| &keys.keys);
-        self.ciphers = cipher_keys.map(|key| Cipher::new(key)).collect();
+    pub(crate) fn set_keys(&mut self, keys: Option<Keys>) {
+        self.ciphers = keys.iter().flat_map(|it| &it.keys).map(|key| Cipher::new(key)).collect();
         self.keys = keys;
     }
 
@@ -211,89 +191,48 @@ impl Authenticator {
         self.keys.is_some()
     }
 
-    pub(crate) const fn can_encrypt(&self) -> bool {
-        !self.ciphers.is_empty()
+    /// The bytes that [`Self::protect`] adds.
+    pub(crate) const fn overhead_bytes(&self) -> usize {
+        if self.has_keys() { ENCRYPTION_BYTES } else { 0 }
     }
 
-    /// Most bytes that [`Self::protect`] adds.
-    pub(crate) const fn overhead_bytes(&self, protection: Protection) -> usize {
-        match protection {
-            _ if self.keys.is_none() => 0,
-            Protection::Signed => AUTH_BYTES,
-            Protection::Encrypted => ENCRYPTION_BYTES,
-            Protection::Envelope { .. } => OVERHEAD_BYTES_MAX,
-        }
+    /// Makes a datagram of `payload`.
+    pub(crate) fn protect(&mut self, payload: Vec<u8>) -> Vec<u8> {
+        let Some(cipher) = self.ciphers.first() else { return payload };
+        self.last_sequence += 1;
+        cipher.encrypt(self.salt, self.last_sequence, payload)
     }
 
-    /// Makes a datagram of `payload`. Only [`Protection::Signed`] works without
-    /// [`Self::can_encrypt`].
-    pub(crate) fn protect(&mut self, payload: Vec<u8>, protection: Protection) -> Vec<u8> {
-        let mut datagram = match protection {
-            Protection::Signed => payload,
-            Protection::Encrypted => return self.encrypt(payload),
-            Protection::Envelope { tag } => envelope::wrap(tag, &self.encrypt(payload)),
-        };
-        self.sign(&mut datagram);
-        datagram
-    }
-
-    /// Verifies or decrypts a datagram of any [`Protection`].
+    /// The content of a datagram. Without keys, that is the whole datagram, with the number 0.
     ///
     /// # Errors
     ///
     /// The datagram was not made with one of our keys.
     pub(crate) fn open<'a>(&self, datagram: &'a [u8]) -> Result<Opened<'a>, AuthFault> {
-        let Ok((payload, sequence)) = self.verify(datagram) else { return self.decrypt(datagram) };
-        if self.can_encrypt()
-            && let Some(encrypted) = envelope::content(payload)
-        {
-            return self.decrypt(&encrypted);
-        }
-        Ok(Opened { payload: payload.into(), sequence, was_encrypted: false })
-    }
-
-    fn encrypt(&mut self, payload: Vec<u8>) -> Vec<u8> {
-        self.last_sequence += 1;
-        self.ciphers[0].encrypt(self.salt, self.last_sequence, payload)
+        let Some(keys) = &self.keys else {
+            return Ok(Opened { payload: datagram.into(), sequence: 0 });
+        };
+        self.decrypt(datagram).or_else(|_| self.open_signed(keys, datagram))
     }
 
     fn decrypt(&self, datagram: &[u8]) -> Result<Opened<'static>, AuthFault> {
         let decrypted = self.ciphers.iter().find_map(|cipher| cipher.decrypt(datagram));
         let (payload, sequence) = decrypted.ok_or(AuthFault::Key)?;
-        Ok(Opened { payload: payload.into(), sequence, was_encrypted: true })
+        Ok(Opened { payload: payload.into(), sequence })
     }
 
-    /// Appends the sequence number and the MAC, if there are keys.
-    fn sign(&mut self, datagram: &mut Vec<u8>) {
-        if let Some(keys) = &self.keys {
-            self.last_sequence += 1;
-            datagram.extend_from_slice(&self.last_sequence.to_le_bytes());
-            let mac = keys.mac(DATAGRAM_MAC_PURPOSE, datagram);
-            datagram.extend_from_slice(&mac);
-        }
-    }
-
-    /// Verifies the MAC. Returns the payload and its sequence number. Without keys, accepts the
-    /// whole datagram with the number 0.
-    ///
-    /// # Errors
-    ///
-    /// The datagram was not signed with one of our keys.
-    fn verify<'a>(&self, datagram: &'a [u8]) -> Result<(&'a [u8], u64), AuthFault> {
-        let Some(keys) = &self.keys else { return Ok((datagram, 0)) };
-        let split = |overhead_bytes: &'a [u8], from_end: usize| {
-            overhead_bytes
-                .len()
-                .checked_sub(from_end)
-                .and_then(|at| overhead_bytes.split_at_checked(at))
-        };
-        let (signed, mac) = split(datagram, MAC_BYTES).ok_or(AuthFault::Key)?;
-        let (message, number) = split(signed, 8).ok_or(AuthFault::Key)?;
+    /// Opens clear text or an [`envelope`], followed by a sequence number and a MAC. Only release
+    /// 0.7.0 sends this.
+    fn open_signed<'a>(&self, keys: &Keys, datagram: &'a [u8]) -> Result<Opened<'a>, AuthFault> {
+        let (signed, mac) = datagram.split_last_chunk::<MAC_BYTES>().ok_or(AuthFault::Key)?;
+        let (payload, sequence) = signed.split_last_chunk().ok_or(AuthFault::Key)?;
         if !keys.verify(DATAGRAM_MAC_PURPOSE, signed, mac) {
             return Err(AuthFault::Key);
         }
-        let number = number.try_into().map_err(|_| AuthFault::Key)?;
-        Ok((message, u64::from_le_bytes(number)))
+        match envelope::content(payload) {
+            Some(encrypted) => self.decrypt(&encrypted),
+            None => Ok(Opened { payload: payload.into(), sequence: u64::from_le_bytes(*sequence) }),
+        }
     }
 
     /// Records the sequence number of a verified datagram. An unknown sender is accepted only if it

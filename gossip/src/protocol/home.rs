@@ -12,8 +12,6 @@ pub struct HomeReport {
     pub routed_percent: u8,
     /// Its clients' transactions and scripts across slots.
     pub transactions: u32,
-    /// The attempts that have met a lock. Only release 0.5.0 reports them.
-    pub conflicts: u32,
     /// The share of the time in which its busiest shard has worked.
     pub busy_percent: u8,
     /// The generation of its claim, of which the highest wins; 0 without a claim.
@@ -31,7 +29,6 @@ impl HomeReport {
         to.set_key_commands(self.commands);
         to.set_routed_percent(self.routed_percent);
         to.set_transactions(self.transactions);
-        to.set_conflicts(self.conflicts);
         to.set_busy_percent(self.busy_percent);
         to.set_home_generation(self.generation);
         to.set_home_reason(self.reason);
@@ -44,7 +41,6 @@ impl HomeReport {
             commands: from.get_key_commands(),
             routed_percent: from.get_routed_percent(),
             transactions: from.get_transactions(),
-            conflicts: from.get_conflicts(),
             busy_percent: from.get_busy_percent(),
             generation: from.get_home_generation(),
             reason: from.get_home_reason(),

@@ -195,7 +195,6 @@ pub(crate) mod tests {
                 commands: u32::MAX,
                 routed_percent: 99,
                 transactions: u32::MAX - 1,
-                conflicts: u32::MAX - 2,
                 busy_percent: 100,
                 generation: u16::MAX,
                 reason: 3,

@@ -1,15 +1,15 @@
 //! The protocol versions that keep the nodes of a cache apart from all other nodes.
 //!
 //! A cache replaces slots without a majority of their replicas, so it is a protocol of its own.
-//! Earlier releases ignore a feature bit that they do not know, but refuse an unknown version.
 
 use piccolo_schema::features::{CACHE, has};
 
 /// A cache node adds this to the versions that it supports.
 const CACHE_OFFSET: u16 = 1000;
 
-/// The version that a node before 0.7.0 is told to upgrade to, if the cluster uses teams.
-pub(crate) const VERSION_WITH_TEAMS: u16 = 3;
+/// The version in the refusal of a node before 0.7.0, which answers it with the advice to upgrade.
+/// Release 0.7.0 also refuses with version 3, so the next real version is 4.
+pub(crate) const VERSION_IN_REFUSALS: u16 = 2;
 
 /// The versions that a node with these features advertises in gossip.
 pub(crate) fn advertised((oldest, newest): (u16, u16), features: u64) -> (u16, u16) {
@@ -25,9 +25,6 @@ pub(crate) fn describe_refusal(theirs: (u16, u16), ours: (u16, u16)) -> String {
             .into(),
         (false, true) => "this node was started with --cache, but the cluster is not a cache: \
                           remove that flag, or create a new cluster in which every node has it"
-            .into(),
-        _ if theirs.0 == VERSION_WITH_TEAMS => "the cluster places replicas by teams, which need \
-            release 0.7.0: remove --compatible-with, or run `piccolo config set placement ring`"
             .into(),
         _ => format!(
             "the members support protocol versions {} to {}, this node {} to {}: upgrade one \

@@ -47,11 +47,11 @@ pub struct Node {
     pub protocol: (u16, u16),
     /// Its feature bits.
     pub features: u64,
-    /// The locator that it asks for. Without a request, it acts as release 0.3.0 does.
+    /// The locator that it asks for. Without a request, it needs the plain one.
     pub locator_request: Option<LocatorRequest>,
     /// Its `--cluster-name`.
     pub cluster_name: Option<&'static str>,
-    /// Stand-ins for the hashes of its passwords. With `None`, it acts as release 0.6.0 does.
+    /// Stand-ins for the hashes of its passwords. With `None`, it compares none.
     pub passwords: Option<Vec<[u8; 32]>>,
     /// The address that it advertises: its real one, unless a test sets a wrong one.
     pub advertised: SocketAddr,

@@ -10,40 +10,35 @@ const OLD: &str = "000102030405060708090a0b0c0d0e0f";
 const NEW: &str = "f00102030405060708090a0b0c0d0e0f";
 
 fn authenticator(text: &str) -> Authenticator {
-    Authenticator { keys: Some(Keys::parse(text).unwrap()), ..Authenticator::default() }
+    let mut authenticator = Authenticator::default();
+    authenticator.set_keys(Some(Keys::parse(text).unwrap()));
+    authenticator
+}
+
+/// Appends the sequence number 1 and a MAC, as release 0.7.0 does.
+fn signed(payload: &[u8]) -> Vec<u8> {
+    let numbered = [payload, &1_u64.to_le_bytes()].concat();
+    let mac = Keys::parse(OLD).unwrap().mac(DATAGRAM_MAC_PURPOSE, &numbered);
+    [&numbered[..], &mac].concat()
 }
 
 #[test]
-fn the_mac_is_that_of_the_reference() {
-    // Source: the vectors of SipHash's authors for 128 bits, key 00 to 0f, messages 00 01 ..
-    let key: [u8; 16] = std::array::from_fn(|index| index as u8);
-    let reference = |length: u8| {
-        let mut hasher = SipHasher24::new_with_key(&key);
-        hasher.write(&(0..length).collect::<Vec<u8>>());
-        hasher.finish128().as_bytes()
+fn a_datagram_of_each_form_opens_and_a_modified_one_does_not() {
+    let open = |keys, datagram: &[u8]| {
+        authenticator(keys).open(datagram).map(|it| (it.payload.into_owned(), it.sequence))
     };
-    let expected = [
-        0xa3, 0x81, 0x7f, 0x04, 0xba, 0x25, 0xa8, 0xe6, 0x6d, 0xf6, 0x72, 0x14, 0xc7, 0x55, 0x02,
-        0x93,
-    ];
-    assert_eq!(reference(0), expected);
-}
-
-#[test]
-fn a_signed_datagram_verifies_and_a_modified_one_does_not() {
-    let mut sender = authenticator(OLD);
-    let mut datagram = b"ping".to_vec();
-    sender.sign(&mut datagram);
-    assert_eq!(datagram.len(), 4 + AUTH_BYTES);
-    assert_eq!(authenticator(OLD).verify(&datagram), Ok((&b"ping"[..], 1)));
-    assert_eq!(authenticator(NEW).verify(&datagram), Err(AuthFault::Key));
-    for at in 0..datagram.len() {
-        let mut changed = datagram.clone();
-        changed[at] ^= 1;
-        assert_eq!(authenticator(OLD).verify(&changed), Err(AuthFault::Key), "byte {at}");
-        assert_eq!(authenticator(OLD).verify(&datagram[..at]), Err(AuthFault::Key), "cut at {at}");
+    let encrypted = authenticator(OLD).protect(b"ping".to_vec());
+    for datagram in [signed(&envelope::wrap(&encrypted)), signed(b"ping"), encrypted] {
+        assert_eq!(open(OLD, &datagram), Ok((b"ping".to_vec(), 1)));
+        assert_eq!(open(NEW, &datagram), Err(AuthFault::Key));
+        for at in 0..datagram.len() {
+            let mut changed = datagram.clone();
+            changed[at] ^= 1;
+            assert_eq!(open(OLD, &changed), Err(AuthFault::Key), "byte {at}");
+            assert_eq!(open(OLD, &datagram[..at]), Err(AuthFault::Key), "cut at {at}");
+        }
     }
-    assert_eq!(authenticator(OLD).verify(b"ping"), Err(AuthFault::Key), "without a MAC");
+    assert_eq!(open(OLD, b"ping"), Err(AuthFault::Key), "without a MAC");
 }
 
 #[test]
@@ -63,9 +58,8 @@ fn keys_rotate_while_nodes_hold_two() {
     let stages = [OLD, &old_first, &new_first, NEW];
     for pair in stages.windows(2) {
         for (from, to) in [(pair[0], pair[1]), (pair[1], pair[0])] {
-            let mut datagram = b"ping".to_vec();
-            authenticator(from).sign(&mut datagram);
-            assert!(authenticator(to).verify(&datagram).is_ok(), "{from} to {to}");
+            let datagram = authenticator(from).protect(b"ping".to_vec());
+            assert!(authenticator(to).open(&datagram).is_ok(), "{from} to {to}");
         }
     }
 }

@@ -5,7 +5,7 @@ use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
 use super::*;
 use crate::config::DATAGRAM_BYTES_MIN;
 use crate::member::tests::member;
-use crate::protocol::auth::OVERHEAD_BYTES_MAX;
+use crate::protocol::cipher::ENCRYPTION_BYTES;
 use crate::protocol::credentials::{ClusterName, PROOFS_MAX, PasswordProofs};
 use crate::protocol::node_report::tests::full_node_report;
 
@@ -103,7 +103,7 @@ fn every_message_round_trips() {
     let digests = Box::new([u64::MAX / 3; DIGEST_RANGES]);
     let sent = largest_message(Body::RangeDigests { digests, is_reply: true }, Vec::new());
     let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
-    assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
+    assert!(datagram.len() <= DATAGRAM_BYTES_MIN - ENCRYPTION_BYTES, "{}", datagram.len());
     assert_eq!(decode(&datagram), Ok(sent));
 }
 
@@ -126,7 +126,7 @@ fn leave_messages_round_trip_in_the_smallest_datagram() {
     let round_trip = |leave| {
         let sent = largest_message(Body::Leave(leave), Vec::new());
         let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
-        assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
+        assert!(datagram.len() <= DATAGRAM_BYTES_MIN - ENCRYPTION_BYTES, "{}", datagram.len());
         decode(&datagram).unwrap().body
     };
     for action in [Action::Query, Action::Watch, Action::Start, Action::Cancel, Action::StartUrgent]
@@ -151,7 +151,7 @@ fn the_largest_report_round_trips_in_the_smallest_datagram() {
     ] {
         let sent = largest_message(body, Vec::new());
         let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
-        assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
+        assert!(datagram.len() <= DATAGRAM_BYTES_MIN - ENCRYPTION_BYTES, "{}", datagram.len());
         assert_eq!(decode(&datagram), Ok(sent));
     }
 }
@@ -168,7 +168,7 @@ fn as_many_updates_as_fit_are_sent_and_the_largest_always_fits() {
     }
     for body in bodies() {
         let sent = largest_message(body, vec![largest_update(1)]);
-        let (_, count) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX);
+        let (_, count) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - ENCRYPTION_BYTES);
         assert_eq!(count, 1, "{:?} has no room for one update", sent.body);
     }
 }
@@ -205,7 +205,7 @@ fn the_longest_locator_leaves_room_for_the_updates_that_its_message_needs() {
         assert_eq!(decode(&datagram).as_ref(), Ok(&sent));
         // Only a cluster key adds overhead, and a join then has no proofs.
         sent.credentials.proofs = None;
-        let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX);
+        let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - ENCRYPTION_BYTES);
         assert_eq!(decode(&datagram), Ok(sent));
     }
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use piccolo_gossip::{Event, Fatal, Start};
+use piccolo_gossip::Start;
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::locator::{Locator, LocatorRequest};
 use piccolo_sim::for_seeds;
 use piccolo_sim::membership::{JOIN_ONLY, World, address, seconds};
 use rand::RngExt;
 
-const RELEASED: Option<&str> = None;
+const NO_REQUEST: Option<&str> = None;
 const NO_FLAGS: Option<&str> = Some(" ");
 
 /// Adds a node with this encoded request, and the first five nodes as its seeds.
@@ -48,7 +48,7 @@ fn agreed_locator(world: &World) -> Option<&Locator> {
 fn founders_that_race_never_differ_in_their_locators() {
     for_seeds("founders_that_race_never_differ_in_their_locators", 0..256, |seed| {
         let mut world = World::with_key_on_odd_seeds(seed, 0.3);
-        let requests = [NO_FLAGS, RELEASED, NO_FLAGS, Some("{a}: "), Some("{b}: "), Some(" 0")];
+        let requests = [NO_FLAGS, NO_REQUEST, NO_FLAGS, Some("{a}: "), Some("{b}: "), Some(" 0")];
         let (count, may_conflict) = (world.rng.random_range(3..=5), world.rng.random_bool(0.5));
         for _ in 0..count {
             let request = requests[world.rng.random_range(0..if may_conflict { 6 } else { 3 })];
@@ -77,7 +77,7 @@ fn founders_get_what_any_of_them_needs() {
         for (requests, expected) in [
             ([NO_FLAGS; 3], LocatorRequest::default().with_defaults().encode().as_str()),
             ([NO_FLAGS, Some("{a}: "), Some(" 0")], "{a}: 0"),
-            ([NO_FLAGS, NO_FLAGS, RELEASED], "none none"),
+            ([NO_FLAGS, NO_FLAGS, NO_REQUEST], "none none"),
         ] {
             let mut world = World::with_key_on_odd_seeds(seed, 0.1);
             for request in requests {
@@ -103,7 +103,7 @@ fn after_join(creator: Option<&str>, newcomer: Option<&str>) -> World {
 
 #[test]
 fn a_newcomer_without_flags_adopts_the_locator() {
-    for (creator, expected) in [(Some("{a}: 0"), "{a}: 0"), (RELEASED, "none none")] {
+    for (creator, expected) in [(Some("{a}: 0"), "{a}: 0"), (NO_REQUEST, "none none")] {
         let world = after_join(creator, NO_FLAGS);
         assert_eq!(world.gossip(1).cluster(), ClusterId(1));
         assert_eq!(agreed_locator(&world).unwrap().encode(), expected);
@@ -112,17 +112,9 @@ fn a_newcomer_without_flags_adopts_the_locator() {
 
 #[test]
 fn a_newcomer_with_another_setting_stops_without_becoming_a_member() {
-    for request in ["none ", " 0"] {
-        let world = after_join(NO_FLAGS, Some(request));
+    for request in [Some("none "), Some(" 0"), NO_REQUEST] {
+        let world = after_join(NO_FLAGS, request);
         assert!(world.gossip(1).locator_conflict().is_some());
         assert_eq!(world.gossip(0).members().count(), 1);
     }
-}
-
-#[test]
-fn a_released_node_joins_only_a_cluster_with_the_plain_locator() {
-    assert_eq!(after_join(Some("none "), RELEASED).gossip(1).cluster(), ClusterId(1));
-    let world = after_join(NO_FLAGS, RELEASED);
-    assert_eq!(world.count(|it| matches!(it, Event::Fatal(Fatal::Version { .. }))), 1);
-    assert_eq!(world.gossip(0).members().count(), 1);
 }
