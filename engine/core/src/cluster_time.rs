@@ -205,20 +205,12 @@ impl ClusterTime {
     }
 
     /// Chooses the time. `peers` are the other nodes whose clocks vote. Without any, the system
-    /// clock is a majority only if this node `may_decide_alone`. The release of an old member has
-    /// no cluster time, so its clock has no vote.
-    pub(crate) fn choose(
-        &mut self,
-        now: Moment,
-        peers: &BTreeSet<NodeId>,
-        may_decide_alone: bool,
-        has_old_member: bool,
-    ) {
+    /// clock is a majority only if this node `may_decide_alone`.
+    pub(crate) fn choose(&mut self, now: Moment, peers: &BTreeSet<NodeId>, may_decide_alone: bool) {
         self.samples.retain(|id, it| peers.contains(id) && now.since(it.sent) < READING_AGE_MAX);
         let voters = (peers.len() + 1).max(if may_decide_alone { 1 } else { 2 });
         let majority = self.majority_clock(voters);
-        let reference =
-            majority.or_else(|| self.initial_time(now, has_old_member && peers.len() == 1));
+        let reference = majority.or_else(|| self.initial_time(now));
         self.has_majority = majority.is_some();
         self.is_checked |= reference.is_some();
         // A time that was never checked is no better than a clock that has been set since.
@@ -272,13 +264,9 @@ impl ClusterTime {
 
     /// The time for a node that has just started and finds no majority: a checked time, or else the
     /// earliest that is not known to be behind. An early time expires no stored key.
-    fn initial_time(&self, now: Moment, is_second_upgraded: bool) -> Option<Offset> {
+    fn initial_time(&self, now: Moment) -> Option<Offset> {
         if self.is_checked || self.samples.is_empty() {
             return None;
-        }
-        if is_second_upgraded {
-            // The first node to be upgraded had no clock to compare its own with.
-            return Some(self.chosen);
         }
         let peers = self.samples.values().map(|it| (it.reading, it.offset(0, self.chosen)));
         let all = peers.chain([(self.reading(now), self.chosen)]);

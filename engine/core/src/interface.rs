@@ -61,9 +61,6 @@ pub(crate) struct Conditions {
     pub(crate) has_short_slots: bool,
     /// Most slots take no writes through this node.
     pub(crate) are_most_slots_unwritable: bool,
-    /// While a member lacks the features of 0.6.0: the nodes that run at least that release, even
-    /// with `--compatible-with`.
-    pub(crate) upgraded_nodes: Vec<NodeId>,
     /// The pace of rebalancing that the members' clients tolerate.
     pub(crate) pace: Pace,
 }

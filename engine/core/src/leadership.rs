@@ -20,7 +20,7 @@ pub(crate) enum NodeFault {
     /// Such a node serves well, since it uses cluster time.
     Clock,
     Slow,
-    /// Releases up to 0.4.0 tell no faults apart.
+    /// The report gives no cause that this release knows.
     Unnamed,
     Disk,
 }

@@ -49,7 +49,7 @@ use piccolo_gossip::{
     Action as GossipAction, Event, Fatal, Gossip, HeartbeatMessage, HeartbeatReply, Keys, Member,
     Reject, RemoveError, Roster, State, WorkerName,
 };
-use piccolo_schema::features::{RELEASE_0_7, STORES_VOTES};
+use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::locator::{Locator, LocatorConflict, LocatorRequest};
 use piccolo_schema::release::Release;
@@ -551,7 +551,6 @@ impl Node {
         }
         if let Some(settings) = self.settings.as_ref().filter(|_| is_new)
             && self.teams.are_for_new_cluster
-            && self.state.gossip.me().features & RELEASE_0_7 != 0
             && self.state.gossip.me().copies > 1
         {
             settings.shared.settings.begin_with_teams(self.me());

@@ -26,6 +26,5 @@ pub(super) fn change(path: &str, query: Option<&str>, settings: &SharedSettings)
         Err(why @ ChangeRefused::Busy) => {
             problem(StatusCode::SERVICE_UNAVAILABLE, &why.to_string())
         }
-        Err(why) => problem(StatusCode::CONFLICT, &why.to_string()),
     }
 }

@@ -77,7 +77,6 @@ pub(crate) struct Diagnostics {
     pub(crate) slow_nodes: Vec<SlowNode>,
     pub(crate) handovers: Handovers,
     pub(crate) local_reads_obstacle: Option<String>,
-    pub(crate) teams_obstacle: Option<String>,
     pub(crate) home: Option<Home>,
     pub(crate) held: BTreeMap<String, HeldReplicas>,
     pub(crate) missing: MissingReplicas,
@@ -126,7 +125,7 @@ impl Diagnostics {
         (reply.slow_disks, reply.slow_nodes) =
             self.slow_nodes.into_iter().partition(|node| node.cause == SlowCause::Disk);
         reply.handovers = self.handovers.iter().cloned().collect();
-        reply.hints.extend(self.local_reads_obstacle.into_iter().chain(self.teams_obstacle));
+        reply.hints.extend(self.local_reads_obstacle);
         (reply.home, reply.held) = (self.home, self.held);
         reply.refused_nodes = self.refused_nodes;
         (reply.cache, reply.changes) = (self.cache, self.changes);

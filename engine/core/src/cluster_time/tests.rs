@@ -29,7 +29,7 @@ fn step(time: &mut ClusterTime, millis: u64, own: i64, peers: &[i64]) -> i64 {
     for (peer, ahead) in PEERS.into_iter().zip(peers) {
         time.record(peer, reading(at(millis, *ahead)), now.moment, now.moment);
     }
-    time.choose(now.moment, &PEERS.into(), false, false);
+    time.choose(now.moment, &PEERS.into(), false);
     time.offset().0 - RIGHT
 }
 

@@ -13,8 +13,8 @@ use super::Leadership;
 /// Exists from shortly before leaders gather until after they have spread.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SlotListing {
-    /// The owners in the order of the ring; `None` beside release 0.5.0, which lists the leaders.
-    pub(crate) ring: Option<Arc<Placement>>,
+    /// The owners in the order of the ring.
+    pub(crate) ring: Arc<Placement>,
     pub(crate) healthy_nodes: Vec<NodeId>,
     pub(crate) leadership: Arc<Leadership>,
 }
@@ -28,16 +28,11 @@ impl SlotListing {
 
     /// The node that is listed for a slot of `leader`.
     pub(crate) fn node_of(&self, slot: Slot, leader: NodeId) -> NodeId {
-        let listed = match &self.ring {
-            // A hot slot has moved so that its clients follow.
-            _ if !leader.is_some() || self.leadership.claims.contains_key(&slot) => None,
-            Some(ring) => ring.owners(slot).iter().find(|it| self.healthy_nodes.contains(it)),
-            // Release 0.5.0 lists one slot of the home node under each other node.
-            None if self.leadership.affected_nodes.contains(&leader) => {
-                self.healthy_nodes.iter().find(|it| Slot::of_hash(it.0 as u16) == slot)
-            }
-            None => None,
-        };
+        // A hot slot has moved so that its clients follow.
+        if !leader.is_some() || self.leadership.claims.contains_key(&slot) {
+            return leader;
+        }
+        let listed = self.ring.owners(slot).iter().find(|it| self.healthy_nodes.contains(it));
         listed.copied().unwrap_or(leader)
     }
 }

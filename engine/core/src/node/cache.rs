@@ -49,8 +49,7 @@ impl NodeCache {
 impl NodeState {
     /// Whether this is a cache that would wait for retired members after losing most of its nodes.
     pub(super) fn awaits_retired_members_after_loss(&self) -> bool {
-        let forgets = self.config.keeps == Persistence::Nothing;
-        self.is_cache() && (forgets || !self.may_omit_retired_members())
+        self.is_cache() && self.config.keeps == Persistence::Nothing
     }
 
     /// Whether the cluster is a cache in which `node` may hold no slots.
@@ -117,7 +116,7 @@ impl NodeState {
     /// Passes the membership to the list's replica, and takes its latest list.
     pub(super) fn update_cache(&mut self, outputs: &mut Outputs, now: Moment) {
         let Some(cache) = &self.cache else { return };
-        let omits_retired = self.may_omit_retired_members() && self.remembers_returns(&cache.list);
+        let omits_retired = self.remembers_returns(&cache.list);
         let inadmissible = self
             .members()
             .filter(|it| it.state != State::Left && !self.retirements.is_full_member(it));

@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_gossip::{ClockReading, Member};
-use piccolo_schema::features::CLUSTER_TIME;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
-use super::leaders::all_members_rank_faults;
 use super::status::Health;
 use super::{NodeAction, NodeState, Outputs};
 use crate::cluster_time::{ClusterTime, Offset};
@@ -109,21 +107,16 @@ impl NodeClock {
         state.members().filter_map(wrong_clock).collect()
     }
 
-    /// An older member would rank a wrong clock as low as a bad disk, so it hears only of the disk.
-    pub(super) fn reports_wrong_clock(&self, state: &NodeState) -> bool {
-        let has_bad_disk = || state.node_reports().any(|(_, it)| it.ails && it.disk_trouble > 0);
-        self.health.is_unhealthy && (all_members_rank_faults(state) || !has_bad_disk())
+    pub(super) const fn is_wrong(&self) -> bool {
+        self.health.is_unhealthy
     }
 
     pub(super) fn choose_time(&mut self, state: &NodeState, log: &mut Outputs, now: Moment) {
         let (peers, may_decide_alone) = self.clock_voters(state);
         let is_member = state.gossip.cluster().is_some();
-        let has_old_member = state
-            .members()
-            .any(|it| it.features & CLUSTER_TIME == 0 && state.counts_toward_majority(it));
         let Some(time) = self.time.as_mut().filter(|_| is_member) else { return };
         let (before, was_checked) = (time.offset(), time.is_checked());
-        time.choose(now, &peers, may_decide_alone, has_old_member);
+        time.choose(now, &peers, may_decide_alone);
         self.awaits_first_check = !time.is_checked()
             && state.entered_cluster_at.is_some_and(|at| now.since(at) < FIRST_CHECK_WAIT_MAX);
         let step = time.offset().as_millis() - before.as_millis();
@@ -143,8 +136,7 @@ impl NodeClock {
             return (BTreeSet::new(), true);
         }
         let me = state.me();
-        let others =
-            || state.expected_members().filter(|it| it.id != me && it.features & CLUSTER_TIME != 0);
+        let others = || state.expected_members().filter(|it| it.id != me);
         let voters = others().filter(|it| state.counts_toward_majority(it));
         let voters = voters.filter(|it| !state.heartbeats.is_passive(it.id));
         let may_return = |it: &Member| {

@@ -12,7 +12,6 @@ use piccolo_admin_api::service::{ServiceStatus, Unavailable};
 use piccolo_admin_api::shortage::Shortage;
 use piccolo_admin_api::slow_node::SlowNode;
 use piccolo_gossip::{Member, NodeReport};
-use piccolo_schema::features::{RELEASE_0_6, has};
 use piccolo_schema::ids::NodeId;
 
 use super::{Handovers, Node, differences, shortage, slowness};
@@ -63,11 +62,6 @@ impl Node {
         status.users_await.retain(|_| status.are_users_unconfirmed);
         status.is_electing = self.is_electing();
         status.is_read_only = self.is_read_only();
-        if status.is_read_only {
-            let old =
-                self.members().filter(|it| it.state.is_live() && !has(it.features, RELEASE_0_6));
-            status.ignoring_read_only = old.map(|it| it.name.clone()).collect();
-        }
         status.ignoring_teams = super::old_members::live_names(&self.state);
         status
     }
@@ -178,12 +172,6 @@ impl Node {
     /// Why `local-reads` has no effect although it is on at this node, and what to change.
     pub fn local_reads_obstacle(&self) -> Option<String> {
         super::local_reads::obstacle(&self.state)
-    }
-
-    /// Why the cluster uses no teams although the setting `placement` asks for them.
-    pub fn teams_obstacle(&self) -> Option<String> {
-        let name = self.teams.prevented_by()?;
-        Some(format!("teams are not used until {name} has the features of 0.7.0"))
     }
 
     /// What the cluster lacks, by the reports of the live members.

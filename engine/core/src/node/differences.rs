@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use piccolo_admin_api::differences::{COMPATIBLE_WITH, Difference, VERSION};
 use piccolo_gossip::{Member, NodeReport};
-use piccolo_schema::features::RELEASE_0_6;
-use piccolo_schema::features::STORED_SETTINGS;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
@@ -90,18 +88,6 @@ fn kept_release(member: &Member, report: &NodeReport) -> Option<Release> {
     Release::kept_by(major_and_minor(report), member.features)
 }
 
-/// The nodes that run release 0.6.0 or later, unless the members' features show that all do.
-pub(super) fn upgraded_nodes(state: &NodeState) -> Vec<NodeId> {
-    if state.members.supports(RELEASE_0_6) {
-        return Vec::new();
-    }
-    let is_upgraded = |member: &&Member| {
-        member.features & RELEASE_0_6 != 0
-            || state.reports.peer_report(member.id).is_some_and(|it| major_and_minor(it) >= (0, 6))
-    };
-    state.members().filter(is_upgraded).map(|member| member.id).collect()
-}
-
 fn major_and_minor(report: &NodeReport) -> (u16, u16) {
     ((report.version >> 48) as u16, (report.version >> 32) as u16)
 }
@@ -111,7 +97,7 @@ fn reporting_members(state: &NodeState) -> Vec<(&Member, &NodeReport)> {
     let reports: BTreeMap<_, _> = state.node_reports().collect();
     let live = state.members().filter(|member| member.state.is_live());
     live.filter_map(|member| Some((member, *reports.get(&member.id)?)))
-        .filter(|(member, it)| member.features & STORED_SETTINGS == 0 || it.settings != [0; 8])
+        .filter(|(_, it)| it.settings != [0; 8])
         .collect()
 }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use piccolo_admin_api::leaders::{Home, HomeReason};
 use piccolo_gossip::{HomeReport, Member, State};
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -83,7 +82,6 @@ impl HomeClaims {
         let is_too_large = has_more_nodes_than_replicas(state);
         let measures = can_have_home(state) && !is_too_large;
         let mut own = if measures { self.measure(shards) } else { HomeReport::default() };
-        // A node of release 0.5.0 would claim in a larger cluster too, but obeys a veto.
         own.vetoes = is_too_large || shards.iter().any(|it| it.vetoes_home);
         own.is_followed = shards.iter().any(|it| it.is_followed);
         let nodes: Vec<_> = state.members().filter_map(|it| node_work(state, it, own)).collect();
@@ -140,11 +138,9 @@ impl HomeClaims {
     }
 }
 
-/// An older node would take its slots back. In a large cluster, a node has no current rates of
-/// most members.
+/// In a large cluster, a node has no current rates of most members.
 fn can_have_home(state: &NodeState) -> bool {
-    state.members.supports(RELEASE_0_5)
-        && state.target.placement.replicas() > 1
+    state.target.placement.replicas() > 1
         && !state.members.peers.is_empty()
         && !state.is_in_large_cluster()
 }

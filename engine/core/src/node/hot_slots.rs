@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_gossip::{HotSlotReport, State};
-use piccolo_schema::features::HOT_SLOT_CLAIMS;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
@@ -177,11 +176,8 @@ impl HotSlots {
     }
 }
 
-/// An older node would take its slots back, or wait for them forever.
 fn may_have_claims(state: &NodeState) -> bool {
-    state.members.features & HOT_SLOT_CLAIMS != 0
-        && !state.is_leaving
-        && state.report_of(state.me()).is_some_and(|own| !own.ails)
+    !state.is_leaving && state.report_of(state.me()).is_some_and(|own| !own.ails)
 }
 
 fn may_move_hot_slots(state: &NodeState) -> bool {

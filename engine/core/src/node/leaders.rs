@@ -10,7 +10,6 @@ use piccolo_admin_api::slow_node::SlowCause;
 use piccolo_admin_api::status::{RangeStatus, SlotRangeStatus};
 use piccolo_gossip::{NodeReport, State};
 use piccolo_ring::placement::Placement;
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
@@ -88,19 +87,15 @@ impl Leaders {
         claims: BTreeMap<Slot, NodeId>,
         home: Option<NodeId>,
     ) -> bool {
-        // A node that ranks replicas differently would hand the slots back.
-        let is_ranked = all_members_rank_faults(state);
         let ailing = state.node_reports().filter(|(_, report)| report.ails);
-        let mut faults: BTreeMap<_, _> = ailing
-            .map(|(node, it)| (node, if is_ranked { worst_fault(it) } else { NodeFault::Unnamed }))
-            .collect();
+        let mut faults: BTreeMap<_, _> = ailing.map(|(node, it)| (node, worst_fault(it))).collect();
         // A slow node's report often expires, which is no sign of recovery.
         let is_unheard = |node| {
             state.report_of(node).is_none()
                 && state.gossip.member(node).is_some_and(|it| it.state.is_live())
         };
         faults.extend(self.inputs.faults.iter().filter(|(node, _)| is_unheard(**node)));
-        let links = if is_ranked { reported_links(state) } else { BTreeSet::new() };
+        let links = reported_links(state);
         self.links_differ_since =
             (links != self.inputs.down_links).then(|| self.links_differ_since.unwrap_or(now));
         let is_due = self.links_differ_since.take_if(|at| now.since(*at) >= LINKS_DELAY).is_some();
@@ -151,8 +146,9 @@ impl Leaders {
                 && !self.inputs.unreliable_links.iter().any(|it| it.ends().contains(node))
         };
         let alive = state.members().filter(|it| it.state == State::Alive).map(|it| it.id);
+        let ring = self.ring.as_ref()?;
         (now < self.listing_ends_at).then(|| SlotListing {
-            ring: self.ring.clone().filter(|_| state.members.supports(RELEASE_0_6)),
+            ring: ring.clone(),
             healthy_nodes: alive.filter(is_healthy).collect(),
             leadership: self.inputs.clone(),
         })
@@ -182,11 +178,6 @@ impl Leaders {
             inputs.rank(slot, ring.owners(slot), node)
         })
     }
-}
-
-/// Whether no member runs a release that only tells healthy nodes from unhealthy ones.
-pub(super) fn all_members_rank_faults(state: &NodeState) -> bool {
-    state.members.supports(RELEASE_0_5)
 }
 
 /// Records the `current` items, and returns all that were current within the last `span`.

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use piccolo_gossip::State;
-use piccolo_schema::features::LONG_LEASES;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -53,11 +52,9 @@ impl LeasePeers {
         let is_large = state.is_in_large_cluster();
         let needed = is_large.then(|| self.needed_lease_peers(state, now)).flatten();
         let member = |node| state.gossip.member(node);
-        let reads_long = |node| member(node).is_some_and(|it| it.features & LONG_LEASES != 0);
-        let grants_long = is_large && reads_long(state.gossip.me().id);
         state.heartbeats.set_modes(
             now,
-            |node| Timing::long_if(grants_long && reads_long(node)),
+            |_| Timing::long_if(is_large),
             |node| {
                 needed.as_ref().is_some_and(|needed| !needed.contains(&node))
                     && member(node).is_some_and(|it| it.state == State::Alive)

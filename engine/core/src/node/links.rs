@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_gossip::{Member, ShortIds, State};
-use piccolo_schema::features::REPORTED_LAG;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -226,7 +225,7 @@ impl Link {
         if !(state.heartbeats.has_recent_reply(peer.id, now) && runs(peer.id) && runs(state.me())) {
             self.unresponsive_at = now;
         }
-        let is_lag_known = peer.features & REPORTED_LAG != 0 && !state.is_in_large_cluster();
+        let is_lag_known = !state.is_in_large_cluster();
         let limit = UNANSWERED_TIME_MAX * if is_lag_known { 1 } else { 2 };
         self.is_data_lost = unanswered_for >= limit
             && (self.is_data_lost || now.since(self.unresponsive_at) >= limit);

@@ -1,7 +1,6 @@
 //! Explains why `local-reads` is on, but followers get no read permits.
 
 use piccolo_ring::group::VOTERS_WITH_PERMITS_MAX;
-use piccolo_schema::features::{RELEASE_0_5, has};
 
 use super::NodeState;
 use crate::shard::compared;
@@ -19,8 +18,7 @@ pub(super) fn obstacle(state: &NodeState) -> Option<String> {
         let max = VOTERS_WITH_PERMITS_MAX;
         format!("with over {max} replicas: run `piccolo config set replicas {max}`")
     } else {
-        let name = &live().find(|it| !has(it.features, RELEASE_0_5))?.name;
-        format!("while {name} runs an older release or has --compatible-with: finish the upgrade")
+        return None;
     };
     Some(format!("local-reads has no effect {reason}"))
 }

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use piccolo_gossip::State;
-use piccolo_schema::features::LONG_LEASES;
 use piccolo_schema::time::Moment;
 
 use super::{NodeState, Observed};
@@ -98,7 +97,7 @@ impl Pacing {
 }
 
 pub(super) fn batches_datagrams(state: &NodeState) -> bool {
-    state.is_in_large_cluster() && state.members.features & LONG_LEASES != 0 && !state.has_left
+    state.is_in_large_cluster() && !state.has_left
 }
 
 /// A join, a name takeover and eviction for a full peer all advance by ticks.

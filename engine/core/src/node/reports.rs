@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use piccolo_gossip::{Member, NodeReport};
-use piccolo_schema::features::RELAYED_REPORTS;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -167,12 +166,7 @@ impl NodeState {
 
 /// The nodes to ask for the report of `node`.
 fn choose_relays(state: &NodeState, node: NodeId, first_index: usize) -> Vec<NodeId> {
-    let own_features = state.gossip.me().features;
-    let can_relay = |it: &&Member| {
-        it.id != node
-            && it.features & own_features & RELAYED_REPORTS != 0
-            && state.has_recent_reply(it.id)
-    };
+    let can_relay = |it: &&Member| it.id != node && state.has_recent_reply(it.id);
     let mut relays: Vec<NodeId> = state.members().filter(can_relay).map(|it| it.id).collect();
     let first = first_index.checked_rem(relays.len()).unwrap_or(0);
     relays.rotate_left(first);

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
-use piccolo_schema::features::{RELEASE_0_7, has};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::UnixMillis;
 
@@ -35,17 +34,14 @@ pub(super) struct Retirements {
     has_new_records: bool,
     /// An operator has removed all full members, so the others count again.
     are_void: bool,
-    /// This node, if the live full members run a release that would never store its return.
-    void_for: Option<NodeId>,
     hide_after: Duration,
     pub(super) wall_time: UnixMillis,
 }
 
 impl Retirements {
     fn stage_of(&self, member: &Member) -> Stage {
-        let is_void = self.are_void || self.void_for == Some(member.id);
-        match self.records.get(&member.name).filter(|_| !is_void) {
-            // It has run since, and an older release gives it slots without storing its return.
+        match self.records.get(&member.name).filter(|_| !self.are_void) {
+            // It has run since, so the cluster must decide again.
             Some(it) if it.stage == Stage::Retired && member.generation > it.generation => {
                 Stage::Pending
             }
@@ -84,12 +80,6 @@ impl NodeState {
         self.members().filter(|member| !self.retirements.is_retired(member))
     }
 
-    /// Whether a decision that needs all members can omit the retired ones. Its participants must
-    /// agree on each other, and older releases know no retirement.
-    pub(super) fn may_omit_retired_members(&self) -> bool {
-        has(self.gossip.features(), RELEASE_0_7)
-    }
-
     /// Takes the records of a new settings table, and logs those that have changed.
     pub(super) fn adopt_member_records(&mut self, table: &StoredSettings, outputs: &mut Outputs) {
         let seconds = table.value(HIDE_RETIRED_AFTER).unwrap_or(default_hide_after());
@@ -121,15 +111,10 @@ impl NodeState {
     /// Applies the records to the current members. Call it before building the view.
     pub(super) fn apply_member_records(&mut self) {
         let Self { gossip, retirements, .. } = self;
-        (retirements.are_void, retirements.void_for) = (false, None);
-        let mut proposers =
-            gossip.members().filter(|it| it.state.is_live() && retirements.is_full_member(it));
-        let are_older = proposers.next().is_some_and(is_older) && proposers.all(is_older);
-        drop(proposers);
+        retirements.are_void = false;
         retirements.are_void = !gossip
             .members()
             .any(|it| (it.state.is_live() || is_absent(it)) && retirements.is_full_member(it));
-        retirements.void_for = are_older.then_some(gossip.me().id);
         let retired = gossip.members().filter(|it| retirements.is_retired(it));
         gossip.set_retired(retired.map(|it| it.id).collect());
         gossip.set_own_retirement(!retirements.is_full_member(gossip.me()));
@@ -146,11 +131,6 @@ impl NodeState {
 pub(super) fn default_hide_after() -> &'static str {
     let row = piccolo_admin_api::settings::row(HIDE_RETIRED_AFTER);
     row.and_then(|it| it.default).expect("the setting has a default")
-}
-
-/// Whether a member knows neither retirement nor teams.
-pub(super) fn is_older(member: &Member) -> bool {
-    !has(member.features, RELEASE_0_7)
 }
 
 /// Whether a member is dead or stopped, and has neither left nor been removed.

@@ -78,11 +78,8 @@ impl RosterState {
     /// The members that a recovery poll has to query before a leaderless slot can recover.
     pub(super) fn recovery_poll_members(&self, state: &NodeState) -> PollMembers {
         let (gossip, instances) = (&state.gossip, &state.member_instances);
-        let omits_retired = state.may_omit_retired_members();
-        let is_omitted = |member: &Member| omits_retired && state.retirements.is_retired(member);
-        let all = || gossip.members().filter(|it| it.may_hold_data() && !is_omitted(it));
+        let all = || state.expected_members().filter(|it| it.may_hold_data());
         let others = || all().filter(|member| member.id != gossip.me().id);
-        let unaware = others().filter(|member| member.features & features::RECOVERY_POLLS == 0);
         let wiped = gossip.members().filter(|member| has_lost_replicas(member, instances));
         let calls = match (all().any(Member::has_disk), self.is_resuming) {
             (true, _) => PollMode::Always,
@@ -92,7 +89,6 @@ impl RosterState {
         PollMembers {
             calls,
             others: others().map(|member| member.id).collect(),
-            unaware: unaware.map(|member| member.id).collect(),
             // Ids are random.
             digest: all().fold(0, |digest, member| digest ^ (member.id.0 >> 32) as u32),
             wiped: wiped.map(|member| member.id).collect(),

@@ -186,7 +186,7 @@ impl SlotCounts {
         for (leader, report) in reports {
             // A leader may not know yet that it was replaced.
             let reached = reached_by_leader.remove(leader).unwrap_or(0);
-            let stalled = stalled_slots(report);
+            let stalled = if report.stalled { report.unreadable } else { 0 };
             let unreadable = if report.stalled {
                 // The links to a stalled shard time out, which must not count its slots twice.
                 let unreached = shards.iter().map(|it| &it.service.unreached_by_leader);
@@ -199,7 +199,7 @@ impl SlotCounts {
             counts.read_only += u64::from(report.read_only);
             counts.serving += u64::from(report.led.saturating_sub(report.read_only.max(stalled)));
         }
-        // A relay of an older release passes on requests, but no reports.
+        // A relay may pass on requests before it has passed on a report.
         let relayed = shards.iter().flat_map(|it| &it.links).filter(|link| link.is_relayed);
         counts.serving += relayed.filter_map(|it| reached_by_leader.remove(&it.node)).sum::<u64>();
         counts.leaderless = reached_by_leader.values().sum::<u64>()
@@ -208,16 +208,6 @@ impl SlotCounts {
         let unserved = counts.unreadable.max(shards.sum(|it| it.unrouted_slots));
         counts.serving = counts.serving.min(u64::from(Slot::COUNT).saturating_sub(unserved));
         counts
-    }
-}
-
-/// The slots that a node with a stalled shard leads but does not serve.
-fn stalled_slots(report: &NodeReport) -> u16 {
-    match (report.stalled, report.unreadable) {
-        (false, _) => 0,
-        // Releases up to 0.5.0 do not count them.
-        (true, 0) => report.led,
-        (true, count) => count,
     }
 }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use piccolo_gossip::{Member, State};
-use piccolo_schema::features::STORED_SETTINGS;
 use piccolo_schema::time::Moment;
 
 use super::retirement::default_hide_after;
@@ -27,7 +26,6 @@ pub(super) struct NodeSettings {
 impl Node {
     pub(super) fn connect_settings(&mut self, shared: Arc<SharedUsers>) {
         shared.settings.connect(self.state.gossip.me().is_cache());
-        self.state.gossip.add_features(self.state.last_tick, STORED_SETTINGS);
         let (voters, table) = Default::default();
         let own_replicas = self.state.gossip.me().copies;
         shared.settings.publish(REPLICAS, own_replicas.to_string());
@@ -93,26 +91,23 @@ impl Node {
 
     fn settings_voters(&self, now: Moment) -> Voters {
         let (grace, has_three) = (self.state.config.down_grace, self.state.members.has_three);
-        let is_new = |it: &&Member| it.features & STORED_SETTINGS != 0;
         // Members that are stopped together must not return as a majority that has missed a change.
         let counts = |it: &&Member| {
             let is_restarting =
                 has_three && it.has_stopped() && it.has_disk() && now.since(it.since) < grace;
             (it.state != State::Left || is_restarting)
                 && self.is_full_member(it)
-                && !self.retirement_proposer.is_retiring(&self.state, it, now)
+                && !self.retirement_proposer.is_retiring(it, now)
         };
-        let members = || self.state.gossip.members().filter(is_new);
-        let has_old_member = self.state.gossip.members().any(|it| !is_new(&it) && counts(&it));
+        let members = || self.state.gossip.members();
         Voters {
             me: self.me(),
-            has_three: has_three && !has_old_member,
+            has_three,
             members: members()
                 .map(|it| (it.name.clone(), member_view(&self.state, it, now)))
                 .collect(),
             nodes: members().filter(counts).map(|it| it.id).collect(),
             dead: members().filter(|it| !it.state.is_live()).map(|it| it.id).collect(),
-            has_old_member,
             // After an outage, the members must agree on who is retired before any slot recovers.
             awaits_leader: !self.are_users_connected(),
             ..Voters::default()

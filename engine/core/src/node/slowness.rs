@@ -10,10 +10,8 @@ use std::time::Duration;
 
 use piccolo_admin_api::slow_node::{SlowCause, SlowNode};
 use piccolo_gossip::NodeReport;
-use piccolo_schema::features::PARTIAL_FAILURES;
 use piccolo_schema::time::Moment;
 
-use super::leaders::all_members_rank_faults;
 use super::{NodeAction, NodeState, Outputs};
 use crate::lease_grants::RetryHistory;
 use fsync_latency::FsyncLatency;
@@ -216,10 +214,9 @@ pub(super) fn slow_nodes(state: &NodeState) -> Vec<SlowNode> {
 }
 
 fn state_of_others(state: &NodeState) -> Others {
-    let need_this_node =
-        state.target.placement.replicas() < 2 || state.members.features & PARTIAL_FAILURES == 0;
+    let need_this_node = state.target.placement.replicas() < 2;
     let mut others = Others { need_this_node, ..Others::default() };
-    let (is_ranked, mut fsync_millis) = (all_members_rank_faults(state), Vec::new());
+    let mut fsync_millis = Vec::new();
     let live = state.members().filter(|it| it.state.is_live());
     for report in live.filter_map(|it| state.reports.peer_report(it.id)) {
         others.count += 1;
@@ -227,9 +224,6 @@ fn state_of_others(state: &NodeState) -> Others {
         if report.slow_cause == 0 {
             others.undecided_score_max = others.undecided_score_max.max(report.slow_score.into());
         }
-        let is_recovering = SlowCause::of(report.slow_cause) == Some(SlowCause::Recovering);
-        others.need_this_node |=
-            !is_ranked && report.ails && (!is_recovering || report.disk_trouble > 0);
         if report.fsync_millis > 0 && report.disk_trouble == 0 {
             fsync_millis.push(report.fsync_millis);
         }

@@ -182,7 +182,7 @@ impl Node {
     /// Sets the fields by which the members rank this node as a leader.
     fn fill_in_faults(&self, report: &mut NodeReport) {
         report.has_unhealthy_disk = self.disk_health.is_unhealthy;
-        report.has_wrong_clock = self.clock.reports_wrong_clock(&self.state);
+        report.has_wrong_clock = self.clock.is_wrong();
         report.slow_cause = self.slowness.cause_number();
         report.ails = report.has_unhealthy_disk || report.has_wrong_clock || report.slow_cause > 0;
     }

@@ -10,7 +10,7 @@ use piccolo_ring::teams::{TeamRules, Teams, team_name};
 use piccolo_ring::workers::Workers;
 use piccolo_schema::time::Moment;
 
-use super::retirement::{is_absent, is_older};
+use super::retirement::is_absent;
 use super::turn::Turn;
 use super::{NodeAction, NodeState, Outputs};
 use crate::simulation::Path;
@@ -35,10 +35,6 @@ pub(super) struct TeamState {
     /// When a member was last absent, or a slot was migrating.
     changing_at: Moment,
     turn: Turn<SettingsChange>,
-    /// More members than replicas have a stored team, so giving up teams would copy data.
-    pub(super) are_required: bool,
-    /// The members that know no teams.
-    pub(super) older_members: Vec<String>,
 }
 
 impl TeamState {
@@ -49,21 +45,8 @@ impl TeamState {
         if let Some(team) = self.stored.get(name).filter(|it| before.get(name) != Some(it)) {
             log.push(NodeAction::Say(format!("{name} is in {}", team_name(*team))));
         }
-        if let Some(name) =
-            self.older_members.first().filter(|_| self.is_wanted && !table.wants_teams())
-        {
-            log.push(NodeAction::Warn(format!(
-                "the cluster has given up teams, which {name} does not know: after its upgrade, \
-                 run `piccolo config set placement teams`"
-            )));
-        }
         // A single node may have stored the setting before it became a cache.
         (self.is_wanted, self.due) = (table.wants_teams() && !state.is_cache(), None);
-    }
-
-    /// The older member because of which the cluster does not use the teams that it wants.
-    pub(super) fn prevented_by(&self) -> Option<&String> {
-        self.older_members.first().filter(|_| self.is_wanted && !self.are_required)
     }
 
     /// Returns the teams by which to place replicas on these candidates; none for the plain ring.
@@ -75,17 +58,13 @@ impl TeamState {
     ) -> Teams {
         let is_on_ring =
             |it: &Member| candidates.binary_search_by(|of| of.name.cmp(&it.name)).is_ok();
-        let older =
-            state.members().filter(|it| is_older(it) && (it.state.is_live() || is_on_ring(it)));
-        self.older_members = older.map(|it| it.name.clone()).collect();
         let has_left = |it: &Member| it.state == State::Left && !it.has_stopped();
         let is_retired = |it: &&Member| state.retirements.is_retired(it);
         // After an outage, the ring lacks the members that have not started yet.
         let has_team =
             |it: &&Member| !has_left(it) && !is_retired(it) && self.stored.contains_key(&it.name);
-        self.are_required = self.is_wanted && state.members().filter(has_team).count() > replicas;
-        if !self.is_wanted || self.prevented_by().is_some() {
-            self.due = (!self.is_wanted && !self.stored.is_empty()).then(Teams::new);
+        if !self.is_wanted {
+            self.due = (!self.stored.is_empty()).then(Teams::new);
             self.changing_at = now;
             return Teams::new();
         }
@@ -137,14 +116,7 @@ impl TeamState {
         table: &StoredSettings,
         now: Moment,
     ) -> Option<SettingsChange> {
-        let placement = &state.target.placement;
-        let is_large = placement.candidates().len() > placement.replicas();
-        let due = if self.prevented_by().is_some() && is_large {
-            // Otherwise the upgrade of that member would copy most of the data, unasked.
-            Some(SettingsChange::set_placement("ring"))
-        } else {
-            self.due.clone().map(|teams| table.teams_change(teams))
-        };
+        let due = self.due.clone().map(|teams| table.teams_change(teams));
         let due = Vec::from_iter(due.filter(|_| state.target.settled));
         self.turn.wait(due, state, now).pop().inspect(|_| Path::TeamsChange.count())
     }

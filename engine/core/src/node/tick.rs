@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_gossip::{HeartbeatMessage, Member, State};
-use piccolo_schema::features::CLUSTER_TIME;
 use piccolo_schema::time::{Moment, Now};
 
 use super::slowness::FsyncTotals;
@@ -70,9 +69,7 @@ impl Node {
         }
         if observes {
             let shards = ShardReports::read(shared);
-            if self.state.gossip.me().features & CLUSTER_TIME != 0 {
-                self.clock.observe(&self.state, &mut self.outputs, system, shards.wal_time);
-            }
+            self.clock.observe(&self.state, &mut self.outputs, system, shards.wal_time);
             if let Some(number) = input.written_roster {
                 self.roster_written(now, number);
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_gossip::{Member, Refused, State};
-use piccolo_schema::features::{HAS_USER_TABLE, RELEASE_0_8, USER_VOTERS, USERS, has};
+use piccolo_schema::features::{HAS_USER_TABLE, RELEASE_0_8, has};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
@@ -135,27 +135,19 @@ impl Node {
         let is_cache = self.is_cache();
         let Some(users) = self.users.as_mut().filter(|it| it.voters.is_some()) else { return };
         let counts = |member: &Member| self.state.counts_toward_majority(member);
-        let voting =
-            || self.state.gossip.members().filter(|it| counts(it) && it.features & USERS != 0);
         let me = self.state.gossip.me().id;
-        let is_restarting =
-            |it: &Member| it.has_stopped() && now.since(it.since) < self.state.config.down_grace;
-        let mut expected =
-            self.state.expected_members().filter(|it| counts(it) || is_restarting(it));
-        let with_users = || self.state.gossip.members().filter(|it| it.features & USERS != 0);
+        let members = || self.state.gossip.members();
         let view = |it: &Member| (it.name.clone(), member_view(&self.state, it, now));
-        let mut holders =
-            with_users().filter(|it| counts(it) || it.has_disk() && it.may_hold_data());
+        let mut holders = members().filter(|it| counts(it) || it.has_disk() && it.may_hold_data());
         let voters = Voters {
             me,
             own_name: self.state.gossip.me().name.clone(),
             has_three: self.state.members.has_three,
-            members: with_users().map(view).collect(),
-            nodes: voting().map(|member| member.id).collect(),
+            members: members().map(view).collect(),
+            nodes: members().filter(|it| counts(it)).map(|member| member.id).collect(),
             cliques: users.cliques(&self.state, now),
-            has_stopping_member: with_users().any(|it| it.returns && it.state.is_live()),
-            dead: with_users().filter(|it| !it.state.is_live()).map(|member| member.id).collect(),
-            has_old_member: expected.any(|member| member.features & USERS == 0),
+            has_stopping_member: members().any(|it| it.returns && it.state.is_live()),
+            dead: members().filter(|it| !it.state.is_live()).map(|member| member.id).collect(),
             awaits_leader: false,
             all_leaders: self.state.all_leaders().unwrap_or_default(),
             has_table: holders.any(|it| it.id != me && it.features & HAS_USER_TABLE != 0),
@@ -182,8 +174,7 @@ pub(super) fn member_view(state: &NodeState, member: &Member, now: Moment) -> Me
         State::Dead => Presence::Dead,
         _ => Presence::Live,
     };
-    let lists_voters = member.features & USER_VOTERS != 0;
     let holds_slots = state.report_of(member.id).is_some_and(|it| it.held_slots > 0);
     let id = member.id;
-    MemberView { id, presence, is_overdue, is_retired, has_disk, holds_slots, lists_voters }
+    MemberView { id, presence, is_overdue, is_retired, has_disk, holds_slots }
 }

@@ -11,13 +11,12 @@ use std::time::Duration;
 
 use piccolo_gossip::{Member, Report, State};
 use piccolo_ring::group::placeholder_for;
-use piccolo_schema::features::COLLECTIONS;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::pacing::QUIET_INTERVAL;
 use super::roster::has_kept_wal;
-use super::{Node, NodeAction, Persistence, advice, differences, rebalancing_pace};
+use super::{Node, NodeAction, Persistence, advice, rebalancing_pace};
 use crate::interface::Conditions;
 use crate::lease_grants::PeerLeases;
 use crate::shard::{
@@ -118,7 +117,6 @@ impl Node {
             awaits_peer_time: self.clock.awaits_peer_time(&self.state, now),
             has_short_slots: self.state.node_reports().any(|(_, report)| report.short > 0),
             are_most_slots_unwritable: self.service.are_most_slots_unwritable(),
-            upgraded_nodes: differences::upgraded_nodes(&self.state),
             pace: rebalancing_pace::common_pace(&self.state),
         });
     }
@@ -138,13 +136,6 @@ impl Node {
             self.workers.update(&self.state, &mut self.outputs, candidates, replicas);
         ring_members.teams =
             self.teams.update(&self.state, (candidates, replicas, &ring_members.workers), now);
-        // With no more nodes than replicas, each holds every slot, so teams only choose leaders.
-        self.state
-            .gossip
-            .require_teams(self.teams.are_required || ring_members.teams.len() > replicas);
-        if let Some(settings) = &self.settings {
-            settings.shared.settings.forbid_teams(!self.teams.older_members.is_empty());
-        }
         let vetoes = self.workers.veto_ends_at.is_some();
         self.update_own_report(|own| own.vetoes_workers = vetoes);
         let was_settled = self.state.target.settled;
@@ -229,9 +220,6 @@ impl Node {
         let full = full.collect();
         let least_room = others().filter_map(|(_, report)| memory_limit(report)).min();
         let (features, bonds) = (self.state.gossip.features(), PeerLeases::default());
-        let is_old =
-            |member: &&Member| member.state.is_live() && member.features & COLLECTIONS == 0;
-        let old = self.state.gossip.members().filter(is_old).map(|member| member.id).collect();
         let short_of_time =
             self.state.node_reports().filter(|(node, report)| report.is_stopping && is_live(*node));
         let stops = |it: &&Member| it.has_stopped() || self.state.is_stopping(it);
@@ -248,7 +236,6 @@ impl Node {
             least_room,
             majority,
             features,
-            old,
             bonds,
             roll,
             has_three: self.awaits_bootstrap_nodes || self.state.slot_holders(now).count() >= 3,

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use piccolo_gossip::{Member, WorkerName};
 use piccolo_ring::placement::Candidate;
 use piccolo_ring::workers::{Workers, enlarged_shares, usage_percent};
-use piccolo_schema::features::WORKERS;
 use piccolo_schema::ids::{NodeId, Slot};
 
 use super::{NodeAction, NodeState, Outputs};
@@ -61,7 +60,7 @@ impl WorkerState {
             Some((member.name.clone(), worker))
         };
         self.by_member = state.members().filter_map(worker_of).collect();
-        let workers = self.shared_workers(state, candidates);
+        let workers = self.shared_workers(candidates);
         let enlarged = if workers.is_empty() {
             Vec::new()
         } else {
@@ -88,14 +87,8 @@ impl WorkerState {
         if is_vetoed { Workers::new() } else { workers }
     }
 
-    /// The workers that run several candidates. Empty beside an older node, which ignores workers.
-    fn shared_workers(&self, state: &NodeState, candidates: &[Candidate]) -> Workers {
-        let members = candidates.iter().filter_map(|it| state.gossip.member(it.id));
-        if self.by_member.is_empty()
-            || members.fold(state.gossip.features(), |all, it| all & it.features) & WORKERS == 0
-        {
-            return Workers::new();
-        }
+    /// The workers that run several candidates.
+    fn shared_workers(&self, candidates: &[Candidate]) -> Workers {
         let mut nodes = BTreeMap::<_, Vec<_>>::new();
         for candidate in candidates {
             if let Some(worker) = self.by_member.get(&candidate.name) {

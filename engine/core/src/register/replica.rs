@@ -45,7 +45,6 @@ struct Peer {
     needs_table: bool,
     /// From an answer that reported no newer table.
     voter_id: Option<VoterId>,
-    lists_voters: bool,
 }
 
 impl Peer {
@@ -128,7 +127,7 @@ impl<V: Value> Replica<V> {
         let is_needed = self.stores_vote
             && self.promised > Version::default()
             && self.voters.me.is_some()
-            && (self.table.config.is_some() || self.voters.can_be_listed());
+            && (self.table.config.is_some() || self.voters.can_be_listed(V::VOTERS));
         let voter = self.stored_vote.map_or(VoterId(self.voters.me), |vote| vote.voter);
         is_needed.then(|| Vote { voter, promised: self.promised, accepted: self.durable_version() })
     }
@@ -142,26 +141,17 @@ impl<V: Value> Replica<V> {
         !self.awaits_members
     }
 
-    pub(crate) fn set_voters(&mut self, mut voters: Voters, now: Moment) {
-        for member in voters.members.values_mut() {
-            member.lists_voters &= V::VOTERS == VoterPolicy::Listed;
-        }
+    pub(crate) fn set_voters(&mut self, voters: Voters, now: Moment) {
         if voters.nodes != self.voters.nodes {
             self.proposer.restart_round();
         }
         if self.awaits_members || self.voters.awaits_leader {
             self.awaits_all_voters_until = now + LEASE;
         }
-        if voters.has_old_member && !self.voters.has_old_member && self.table.is_replicated() {
-            self.warnings.extend(V::OLD_MEMBER_WARNING.map(str::to_owned));
-        }
         let others = voters.members.values().filter(|it| {
             it.id != voters.me && !matches!(it.presence, Presence::Stopped | Presence::Departed)
         });
-        let peers = others.map(|it| {
-            let known = self.peers.remove(&it.id).unwrap_or_default();
-            (it.id, Peer { lists_voters: it.lists_voters, ..known })
-        });
+        let peers = others.map(|it| (it.id, self.peers.remove(&it.id).unwrap_or_default()));
         self.peers = peers.collect();
         (self.voters, self.awaits_members) = (voters, false);
         self.renew_lease(now);
@@ -219,7 +209,8 @@ impl<V: Value> Replica<V> {
                 peer.needs_table |= is_on_demand && peer.progress.version < progress.version;
                 peer.next_poll_at = now + POLL_INTERVAL;
                 let table = std::mem::take(&mut peer.needs_table).then(|| self.table.encoded());
-                let (table, is_long) = (table.unwrap_or_default(), peer.lists_voters);
+                let (table, is_long) =
+                    (table.unwrap_or_default(), V::VOTERS == VoterPolicy::Listed);
                 let message =
                     Message { from, progress, table, voter_id, is_long, lease_left: None };
                 requests.push((*node, message.encode::<V>()));

@@ -52,8 +52,6 @@ pub(crate) trait Value: Clone + Debug + Default {
     /// After a conflict, a proposer waits this much longer for each voter.
     const BACKOFF_PER_VOTER: Duration = Duration::ZERO;
     const ERRORS: Errors;
-    /// Logged when a member appears whose release lacks the register.
-    const OLD_MEMBER_WARNING: Option<&'static str> = None;
     /// The first word of an encoded table.
     const FORMAT_NAME: &'static str;
 

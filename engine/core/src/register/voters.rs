@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use piccolo_schema::ids::NodeId;
 
-use super::Cliques;
+use super::{Cliques, VoterPolicy};
 use crate::quorum::{Tie, is_quorum};
 
 /// Whether a member runs, or may run again.
@@ -34,8 +34,6 @@ pub(crate) struct MemberView {
     pub(crate) has_disk: bool,
     /// It reports a replica of some slot.
     pub(crate) holds_slots: bool,
-    /// Its version reads tables that list their voters.
-    pub(crate) lists_voters: bool,
 }
 
 impl MemberView {
@@ -72,8 +70,6 @@ pub(crate) struct Voters {
     pub(crate) dead: BTreeSet<NodeId>,
     /// Some live member is stopping.
     pub(crate) has_stopping_member: bool,
-    /// Some member's version lacks the register.
-    pub(crate) has_old_member: bool,
     /// The node knows no slot's leader, so it only exchanges tables, and has no lease.
     pub(crate) awaits_leader: bool,
     /// The nodes that lead slots; empty unless this node hears from the leader of every slot.
@@ -83,14 +79,14 @@ pub(crate) struct Voters {
 }
 
 impl Voters {
-    /// Whether a table may begin to list its voters. A single node keeps the older format.
-    pub(super) fn can_be_listed(&self) -> bool {
+    /// Whether a table may begin to list its voters. A single node lists none.
+    pub(super) fn can_be_listed(&self, policy: VoterPolicy) -> bool {
         let expected = self
             .members
             .values()
             .filter(|it| it.presence != Presence::Departed && !it.is_retired)
             .filter(|it| it.has_disk || !it.is_overdue);
-        expected.clone().all(|it| it.lists_voters) && expected.count() > 1
+        policy == VoterPolicy::Listed && expected.count() > 1
     }
 
     /// The members that must store the first list of voters.

@@ -34,9 +34,6 @@ pub enum ChangeRefused {
     /// The name or the value is wrong.
     #[error("{0}")]
     Invalid(String),
-    /// Some member would ignore the setting.
-    #[error("a member runs a release without stored settings: upgrade it, or use the flags")]
-    OldMember,
     /// Too many changes are unfinished.
     #[error("too many changes of settings are waiting: retry later")]
     Busy,
@@ -58,11 +55,6 @@ struct State {
     /// A [`Node`](crate::node::Node) supplies the members.
     is_connected: bool,
     is_cache: bool,
-    has_old_member: bool,
-    /// A member that would ignore `read-only` runs, or may return.
-    forbids_read_only: bool,
-    /// The same for teams.
-    forbids_teams: bool,
     /// The version that each shard has applied.
     applied: Vec<Version>,
     /// Each has its assignment until a shard has proposed that.
@@ -81,9 +73,6 @@ impl Default for SharedSettings {
             replica,
             is_connected: false,
             is_cache: false,
-            has_old_member: false,
-            forbids_read_only: false,
-            forbids_teams: false,
             applied: Vec::new(),
             admin_changes: VecDeque::new(),
             of_shards: None,
@@ -138,15 +127,6 @@ impl SharedSettings {
                 "a cache has one replica: for more, create a cluster without --cache".into()
             );
         }
-        let refuses_writes =
-            assignment.name == storable::READ_ONLY && assignment.value.as_deref() == Some("yes");
-        if refuses_writes && lock(&self.state).forbids_read_only {
-            return Err(
-                "a member would ignore read-only: upgrade every member to 0.6.0 or later, \
-                        and remove an older --compatible-with"
-                    .into(),
-            );
-        }
         if assignment.name == storable::PLACEMENT {
             self.check_placement(assignment.value.as_deref())?;
         }
@@ -158,10 +138,6 @@ impl SharedSettings {
         match value {
             None => Err("all nodes need the same placement: set it to ring or to teams"),
             Some("teams") if state.is_cache => Err("a cache has one replica, so it has no teams"),
-            Some("teams") if state.forbids_teams => Err(
-                "a member would ignore teams: upgrade every member to 0.7.0 or later, and remove \
-                 an older --compatible-with",
-            ),
             Some(_) => Ok(()),
         }
     }
@@ -175,10 +151,6 @@ impl SharedSettings {
         });
     }
 
-    pub(crate) fn forbid_teams(&self, are_forbidden: bool) {
-        lock(&self.state).forbids_teams = are_forbidden;
-    }
-
     pub(crate) fn connect(&self, is_cache: bool) {
         self.update(|state| {
             (state.is_connected, state.is_cache) = (true, is_cache);
@@ -187,11 +159,7 @@ impl SharedSettings {
     }
 
     pub(crate) fn set_voters(&self, voters: Voters, now: Moment) {
-        self.update(|state| {
-            state.has_old_member = voters.has_old_member;
-            // The other members keep the settings during an upgrade.
-            state.replica.set_voters(Voters { has_old_member: false, ..voters }, now);
-        });
+        self.update(|state| state.replica.set_voters(voters, now));
     }
 
     /// Proposes `change`, unless an earlier one is unfinished. The outcome is of no use: the caller
@@ -263,10 +231,7 @@ impl SharedSettings {
         let completed = value.and_then(|it| storable::completed_value(name, it, &current));
         let value = completed.as_deref().or(value);
         let assignment = self.assignment(name, value).map_err(ChangeRefused::Invalid)?;
-        self.update(|State { admin_changes, has_old_member, .. }| {
-            if *has_old_member && (value.is_some() || assignment.name == storable::EVENTS) {
-                return Err(ChangeRefused::OldMember);
-            }
+        self.update(|State { admin_changes, .. }| {
             if admin_changes.len() == ADMIN_CHANGES_MAX {
                 admin_changes.pop_front_if(|(it, _)| it.finished).ok_or(ChangeRefused::Busy)?;
             }
@@ -317,10 +282,6 @@ impl SharedSettings {
     pub(crate) fn publish_of_shards(&self, settings: ShardSettings, codes: Codes) {
         let state = &mut *lock(&self.state);
         (state.of_shards, state.codes) = (Some(settings), codes);
-    }
-
-    pub(crate) fn forbid_read_only(&self, is_forbidden: bool) {
-        lock(&self.state).forbids_read_only = is_forbidden;
     }
 
     /// Records that a shard has applied `version`, and returns whether it is the first to do so.

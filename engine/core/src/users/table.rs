@@ -18,11 +18,9 @@ use crate::shard::protocol::direct::Direct;
 /// The most bytes of rules in a table. Every change sends all of them to every node.
 pub const TABLE_BYTES_MAX: usize = 4 << 20;
 
-/// Ends the `node` line of a watched file. Older releases keep that line, as another node's.
+/// Ends the `node` line of a watched file.
 const WATCHED_SUFFIX: &str = " (watched)";
 
-const OLD_MEMBER_WARNING: &str = "a member runs a release without users, and serves all keys to \
-    any client with its --requirepass: upgrade or stop that member";
 const OLD_FILE_WARNING: &str = "--aclfile is not loaded, because the cluster has loaded or saved \
     another file since this one: update the file, or send ACL LOAD to return to it";
 
@@ -121,7 +119,6 @@ impl Value for Users {
         not_durable: "UNKNOWN the change of users is in force, but too few members have written it \
             to disk: see their logs",
     };
-    const OLD_MEMBER_WARNING: Option<&'static str> = Some(OLD_MEMBER_WARNING);
     const FORMAT_NAME: &'static str = "piccolo-users";
 
     fn message<'a>(report: &'a [&'a [u8]]) -> Direct<'a> {

@@ -131,7 +131,6 @@ impl StatusPublisher {
             slow_nodes: node.slow_nodes(),
             handovers: node.handovers().clone(),
             local_reads_obstacle: node.local_reads_obstacle(),
-            teams_obstacle: node.teams_obstacle(),
             home: node.home_node(),
             held: node.held_replicas(),
             missing: node.missing_replicas(),

@@ -2,11 +2,10 @@
 
 use piccolo_core::node::Stop;
 use piccolo_gossip::Fatal;
-use piccolo_schema::features::{RELEASE_0_6, RELEASE_0_7};
+use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::locator::LocatorRequest;
 use piccolo_sim::cluster::{AS_0_7, StartMode};
 use piccolo_sim::reply::Value;
-use piccolo_wal::WalLoader;
 
 use super::read_only::{call, call_until};
 use super::*;
@@ -16,7 +15,6 @@ const LONG: Duration = Duration::from_mins(1);
 const KEYS: usize = 20;
 /// Also 0.7.0 with `--compatible-with 0.6.0`.
 const AS_0_6: u64 = AS_0_7 | RELEASE_0_7;
-const AS_0_5: u64 = AS_0_6 | RELEASE_0_6;
 
 fn hosts(keeps: Persistence) -> World {
     let mut world = World::with_replicas(0, &[1; HOSTS], 3);
@@ -101,18 +99,6 @@ fn an_upgrade_switches_neither_the_ring_nor_the_key_groups() {
         let node = &world.instance(host).node;
         assert!(node.target().placement.teams().is_empty() && node.locator().unwrap().is_plain());
     }
-    assert_keys(world, 0);
-}
-
-#[test]
-#[ignore = "needs minutes, or the few-slots feature"]
-fn directories_of_an_old_format_open_after_a_stop_of_all_nodes() {
-    let world = &mut cluster_of(&[AS_0_5; 3], Persistence::Keys);
-    stop_all(world);
-    let mut loader = WalLoader::new(world.drive(0).disk.fork(), "node").unwrap();
-    assert_eq!(loader.node_file.limit_format(9), Ok(()), "the format is not old");
-    (0..3).for_each(|host| start_as(world, host, 0));
-    world.settle(LONG);
     assert_keys(world, 0);
 }
 

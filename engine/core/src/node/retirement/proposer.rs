@@ -25,9 +25,6 @@ pub(in crate::node) struct RetirementProposer {
     unneeded: BTreeSet<NodeId>,
     /// Since when those have been the same members.
     unneeded_since: Moment,
-    /// The absent members that only an older release has kept from retiring. They pile up, and must
-    /// not outvote the live members once the last old node has died.
-    once_unneeded: BTreeSet<NodeId>,
     turn: Turn<RecordChange>,
     replacements: Replacements,
 }
@@ -36,14 +33,11 @@ impl RetirementProposer {
     /// Call this with each refresh of the view.
     pub(in crate::node) fn observe(&mut self, state: &NodeState, now: Moment) {
         self.replacements.observe(state, now);
-        self.once_unneeded.retain(|id| state.gossip.member(*id).is_some_and(is_absent));
         let overdue = state.expected_members().filter(|it| is_overdue(state, it));
-        let unneeded = overdue.filter(|it| is_unneeded(state, it, &self.once_unneeded, now));
+        let unneeded = overdue.filter(|it| is_unneeded(state, it, now));
         let unneeded = unneeded.map(|it| it.id).collect();
         if self.unneeded != unneeded {
             (self.unneeded, self.unneeded_since) = (unneeded, now);
-        } else if !state.may_omit_retired_members() && self.is_confirmed(now) {
-            self.once_unneeded.extend(unneeded);
         }
     }
 
@@ -53,15 +47,8 @@ impl RetirementProposer {
 
     /// Whether a member is about to be retired. The elections of all slots have already replaced
     /// it, so it has no vote on that: it might be needed for a majority.
-    pub(in crate::node) fn is_retiring(
-        &self,
-        state: &NodeState,
-        member: &Member,
-        now: Moment,
-    ) -> bool {
-        self.unneeded.contains(&member.id)
-            && self.is_confirmed(now)
-            && state.may_omit_retired_members()
+    pub(in crate::node) fn is_retiring(&self, member: &Member, now: Moment) -> bool {
+        self.unneeded.contains(&member.id) && self.is_confirmed(now)
     }
 
     /// The changes for this node to propose now.
@@ -82,7 +69,6 @@ impl RetirementProposer {
         now: Moment,
     ) -> Vec<RecordChange> {
         let mut replacements = self.replacements.assign(state);
-        replacements.retain(|_, _| state.may_omit_retired_members());
         let change = |member: &Member| {
             let current = state.retirements.records.get(&member.name).cloned().unwrap_or_default();
             // A node that has missed the news of a death still lists that member as live.
@@ -90,7 +76,7 @@ impl RetirementProposer {
             let goal = if member.state.is_live() && answers {
                 MemberRecord::default()
             } else {
-                let (stage, generation) = if self.is_retiring(state, member, now) {
+                let (stage, generation) = if self.is_retiring(member, now) {
                     (Stage::Retired, member.generation)
                 } else {
                     (current.stage, current.generation)
@@ -115,12 +101,7 @@ fn is_overdue(state: &NodeState, member: &Member) -> bool {
 
 /// Whether a consensus has taken all work from an absent member: that of the cache's active nodes,
 /// or that of each slot's voters.
-fn is_unneeded(
-    state: &NodeState,
-    member: &Member,
-    once_unneeded: &BTreeSet<NodeId>,
-    now: Moment,
-) -> bool {
+fn is_unneeded(state: &NodeState, member: &Member, now: Moment) -> bool {
     if let Some(cache) = &state.cache {
         return cache.has_excluded_with_majority(member.id, now);
     }
@@ -134,8 +115,7 @@ fn is_unneeded(
     // declares them dead one by one, so only those that answer count for this side.
     let seen = state
         .members()
-        .filter(|it| state.counts_toward_majority(it) && state.member_instances.was_live(it.id))
-        .filter(|it| !once_unneeded.contains(&it.id));
+        .filter(|it| state.counts_toward_majority(it) && state.member_instances.was_live(it.id));
     if !is_quorum(seen.map(|it| it.state.is_live() && is_current(it.id)), Tie::WonByLowestName) {
         return false;
     }

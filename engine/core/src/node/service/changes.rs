@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use piccolo_admin_api::changes::{Changes, MemberDetails, OUTAGE_AFTER};
 use piccolo_gossip::{Member, NodeReport, State};
-use piccolo_schema::features::{RELEASE_0_7, has};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -97,7 +96,7 @@ impl ChangeTracker {
             is_starting: !has_lasted(self.started_at, OUTAGE_AFTER),
             has_outage_lasted: has_lasted(self.unserved_since, OUTAGE_AFTER),
             is_only_rebalancing: self.is_repaired && now < self.rebalances_until,
-            can_retire: has(state.gossip.features(), RELEASE_0_7),
+            can_retire: true,
         }
     }
 

@@ -9,7 +9,6 @@ use piccolo_ring::placement::{Candidate, Placement};
 use piccolo_ring::teams::Teams;
 use piccolo_ring::workers::Workers;
 use piccolo_ring::zones::zone_limit;
-use piccolo_schema::features::ADMISSION;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::VOTERS_MAX;
 use piccolo_schema::time::Moment;
@@ -88,15 +87,11 @@ impl RingTracker {
         if ring.candidates.is_empty() {
             ring.replication_factor = usize::from(state.gossip.me().copies).clamp(1, VOTERS_MAX);
         }
-        // A leader of an older release would undo the limit.
-        if state.gossip.features() & ADMISSION != 0 {
-            // A joining node keeps a limit in force, but sets none before it can take replicas.
-            let has_limit = self.members.zone_limit.is_some();
-            let holders =
-                state.slot_holders(now).filter(|it| has_limit || it.said != State::Joining);
-            let zones = holders.map(|member| member.zone.as_str());
-            ring.zone_limit = zone_limit(zones, ring.replication_factor);
-        }
+        // A joining node keeps a limit in force, but sets none before it can take replicas.
+        let has_limit = self.members.zone_limit.is_some();
+        let holders = state.slot_holders(now).filter(|it| has_limit || it.said != State::Joining);
+        let zones = holders.map(|member| member.zone.as_str());
+        ring.zone_limit = zone_limit(zones, ring.replication_factor);
         ring
     }
 

@@ -35,7 +35,6 @@ fn voters(placement: &Placement, listed: &str, holders: &str, dead: &str) -> Str
             is_retired: false,
             has_disk: true,
             holds_slots: holders.contains(name),
-            lists_voters: true,
         };
         (!is_dead || listed.contains(name)).then_some((*name, member))
     };

@@ -43,7 +43,7 @@ pub(super) struct Message<'a> {
     pub(super) table: &'a [u8],
     /// `None` while the node does not vote yet.
     pub(super) voter_id: Option<VoterId>,
-    /// The message has the fields that release 0.3.0 lacks.
+    /// The message has the fields that only a table with listed voters needs.
     pub(super) is_long: bool,
     /// The rest of the lease that a long answer delegates.
     pub(super) lease_left: Option<Duration>,

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_command::MEMBER_TOO_OLD_ERROR;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::{Moment, Now};
 
@@ -195,9 +194,7 @@ impl<V: Value> Proposer<V> {
 impl<V: Value> Replica<V> {
     /// Queues a client's change. [`Self::take_outcome`] will return its reply.
     pub(crate) fn propose(&mut self, change: V::Change, origin: Origin) {
-        if self.voters.has_old_member {
-            self.finish(&origin, Err(MEMBER_TOO_OLD_ERROR.to_owned()));
-        } else if self.proposer.is_full_for(&change) {
+        if self.proposer.is_full_for(&change) {
             self.finish(&origin, Err(V::ERRORS.busy.to_owned()));
         } else {
             self.proposer.enqueue(Some(change), Some(origin));
@@ -238,9 +235,7 @@ impl<V: Value> Replica<V> {
             self.renew_lease(now.moment);
         }
         self.proposer.expire(now.moment);
-        let may_propose = self.confirmed_until > now.moment
-            && !self.voters.has_old_member
-            && self.has_second_voter(|_| true);
+        let may_propose = self.confirmed_until > now.moment && self.has_second_voter(|_| true);
         if may_propose && self.proposer.is_idle() && self.poll_reconfiguration(now.moment) {
             self.proposer.enqueue(None, None);
         }
@@ -326,11 +321,10 @@ impl<V: Value> Replica<V> {
         let is_quorum = |config: &VoterConfig| self.is_write_quorum(config, now, has_stored);
         let (is_prepared, next) = if let Some(config) = &self.table.config {
             let next = self.next_config(config, now);
-            (
-                self.quorum_value(config, now, has_stored) && next.as_ref().is_none_or(is_quorum),
-                next,
-            )
-        } else if self.voters.can_be_listed() && (is_first || self.proposer.only_changes_voters()) {
+            (self.quorum_value(config, now, has_stored) && is_quorum(&next), Some(next))
+        } else if self.voters.can_be_listed(V::VOTERS)
+            && (is_first || self.proposer.only_changes_voters())
+        {
             let first = self.first_config(now);
             (first.as_ref().is_some_and(is_quorum), first)
         } else {

@@ -46,21 +46,17 @@ impl Reconfiguration {
 
 impl<V: Value> Replica<V> {
     /// The voters of the next table, if the current one has `config`.
-    pub(super) fn next_config(&self, config: &VoterConfig, now: Moment) -> Option<VoterConfig> {
-        if self.voters.members.values().any(|it| it.presence == Presence::Live && !it.lists_voters)
-        {
-            return None;
-        }
+    pub(super) fn next_config(&self, config: &VoterConfig, now: Moment) -> VoterConfig {
         if config.is_joint() {
             let is_chosen = self.reconfiguration.chosen == self.table.version();
             let completed =
                 VoterConfig { current: config.current.clone(), ..VoterConfig::default() };
-            return Some(if is_chosen { completed } else { config.clone() });
+            return if is_chosen { completed } else { config.clone() };
         }
         let current = self.wanted_voters(&config.current, now, |it| self.is_responsive(it.id, now));
         let joint = VoterConfig { current, former: config.current.clone(), is_first: false };
         let is_step = !joint.current.is_empty() && joint.current != joint.former;
-        Some(if is_step && self.can_write(&joint, now) { joint } else { config.clone() })
+        if is_step && self.can_write(&joint, now) { joint } else { config.clone() }
     }
 
     /// The first voters of a cluster; `None` until all members have reported their ids.
@@ -68,7 +64,7 @@ impl<V: Value> Replica<V> {
         let current =
             self.wanted_voters(&VoterList::new(), now, |it| self.is_responsive(it.id, now));
         let config = VoterConfig { current, former: VoterList::new(), is_first: true };
-        (self.voters.can_be_listed() && self.can_write(&config, now)).then_some(config)
+        (self.voters.can_be_listed(V::VOTERS) && self.can_write(&config, now)).then_some(config)
     }
 
     /// Whether the voters need a step, and enough nodes answer to take it.
@@ -76,8 +72,7 @@ impl<V: Value> Replica<V> {
         let Some(config) = &self.table.config else {
             return self.table.is_replicated() && self.first_config(now).is_some();
         };
-        self.next_config(config, now).as_ref() != Some(config)
-            || config.is_joint() && self.can_write(config, now)
+        self.next_config(config, now) != *config || config.is_joint() && self.can_write(config, now)
     }
 
     /// Whether a step of the voters is due, for which this node's vote may be needed.
@@ -143,9 +138,7 @@ impl<V: Value> Replica<V> {
     fn are_voters_current(&self, now: Moment) -> bool {
         let Some(config) = &self.table.config else { return false };
         let is_live = |it: &MemberView| it.presence == Presence::Live;
-        !config.is_joint()
-            && self.voters.members.values().all(|it| it.lists_voters || !is_live(it))
-            && self.wanted_voters(&config.current, now, is_live) == config.current
+        !config.is_joint() && self.wanted_voters(&config.current, now, is_live) == config.current
     }
 
     /// Chooses among the `listed` voters, and the members for which `answers` holds.

@@ -117,11 +117,6 @@ fn a_change_that_is_not_durable_is_not_acknowledged() {
     cluster.are_table_writes_failing = true;
     assert!(cluster.change(0, set_user("u", "on")).unwrap_err().starts_with("UNKNOWN"));
     assert!(cluster.serves(1, "u"));
-
-    let mut cluster = Cluster::with(3, 0, |member| member.lists_voters = false);
-    cluster.are_table_writes_failing = true;
-    assert!(cluster.change(0, set_user("u", "on")).unwrap_err().contains("written it to disk"));
-    assert!(cluster.serves(1, "u"));
 }
 
 #[test]

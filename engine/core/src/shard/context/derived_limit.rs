@@ -1,9 +1,8 @@
 //! Raises a derived memory limit that is too low for the data which the node already has.
 //!
-//! The derived limit reserves memory for the worst case. Older releases have none, so an upgraded
-//! node may hold more. Such a node accepts writes until its process nears the container's limit.
+//! The derived limit reserves memory for the worst case. A node that has stored its keys without
+//! it may hold more. Such a node accepts writes until its process nears the container's limit.
 
-use piccolo_schema::features::ADMISSION;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 use super::Context;
@@ -92,11 +91,10 @@ impl Context {
         let Self { members, memory, counters, .. } = self;
         let is_alone = members.nodes.len() == 1 && counters.slots_led > 0;
         let overshoot = if is_alone { 0 } else { self.overshoot_bytes_max(derived) };
-        // A node without a directory gets its data from its peers. The last one to be upgraded
-        // sees no older release, but only raised limits.
-        let is_upgrade = !members.supports(ADMISSION) || members.least_room == Some(ceiling);
+        // A node without keys on disk gets them from peers, whose limits may be raised.
+        let has_raised_peers = members.least_room == Some(ceiling);
         !memory.policy.evicts()
             && (derived.stored_excess_bytes > overshoot
-                || is_upgrade && self.measure_memory() > memory.limit() / 4 * 3)
+                || has_raised_peers && self.measure_memory() > memory.limit() / 4 * 3)
     }
 }

@@ -73,8 +73,6 @@ pub struct Members {
     pub majority: bool,
     /// The [`features`](piccolo_schema::features) that every live member supports.
     pub features: u64,
-    /// Live members whose version does not support collections, and perhaps not databases.
-    pub old: BTreeSet<NodeId>,
     /// The lease grants between this node and each peer, in both directions.
     pub bonds: PeerLeases,
     /// The members that must answer a recovery poll before a leaderless slot is recovered.
@@ -97,8 +95,6 @@ pub struct PollMembers {
     pub calls: PollMode,
     /// All participants except this node.
     pub others: Vec<NodeId>,
-    /// The participants whose version does not support recovery polls.
-    pub unaware: Vec<NodeId>,
     /// Equal on two nodes that know the same instances of the same members.
     pub digest: u32,
     /// Members whose earlier replicas are lost: they were removed, or restarted without their data.

@@ -76,9 +76,8 @@ impl Report {
             per_second: [next()?, next()?, next()?, next()?],
             total: [next()?, next()?, next()?, next()?],
             accesses: next()?,
-            // Release 0.3.0 does not report these two.
-            conflicts_per_second: next().unwrap_or(0),
-            load: decode_load(next).unwrap_or_default(),
+            conflicts_per_second: next()?,
+            load: decode_load(next)?,
             hot_keys: keys.take(HOT_KEYS_MAX).map(decode_key).collect::<Option<_>>()?,
             ..Self::default()
         })

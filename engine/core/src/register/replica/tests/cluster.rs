@@ -92,7 +92,7 @@ impl Cluster {
 impl Cluster<StoredSettings> {
     /// Replicas of the settings table.
     pub(super) fn of_settings(count: usize, seed: u64) -> Self {
-        let mut cluster = Self::start(count, seed, |it| it.lists_voters = false);
+        let mut cluster = Self::start(count, seed, |_| {});
         (0..count).for_each(|at| cluster.restart(at));
         (0..count).for_each(|at| cluster.gossip(at));
         cluster
@@ -134,7 +134,6 @@ impl<V: Value> Cluster<V> {
             is_retired: false,
             has_disk: true,
             holds_slots: true,
-            lists_voters: true,
         };
         edit(&mut member);
         self.members.push(member);

@@ -3,6 +3,7 @@
 use super::cluster::GRACE;
 use super::{Cluster, SECOND, set_user};
 use crate::register::{MemberView, Presence};
+use crate::users::UserTable;
 
 /// A cluster that has the user `u`.
 fn with_user(count: usize, edit: impl Fn(&mut MemberView)) -> Cluster {
@@ -28,8 +29,8 @@ fn voters(cluster: &Cluster, at: usize) -> String {
 
 #[test]
 fn one_node_of_three_does_not_suffice_while_another_restarts() {
-    for (has_disk, lists_voters) in [(true, true), (false, true), (true, false)] {
-        let mut cluster = with_user(3, |it| *it = MemberView { has_disk, lists_voters, ..*it });
+    for has_disk in [true, false] {
+        let mut cluster = with_user(3, |it| it.has_disk = has_disk);
         cluster.end(2, Presence::Stopped);
         cluster.run(3 * SECOND);
         cluster.cut.insert(0);
@@ -38,7 +39,7 @@ fn one_node_of_three_does_not_suffice_while_another_restarts() {
         cluster.restart(2);
         assert_refuses(&mut cluster, 0);
         add(&mut cluster, 1, "v");
-        assert!(!lists_voters || !cluster.serves(0, "u"));
+        assert!(!cluster.serves(0, "u"));
     }
 }
 
@@ -168,34 +169,19 @@ fn either_of_two_members_decides_while_the_other_is_stopped() {
 }
 
 #[test]
-fn voters_are_listed_only_while_every_member_can_read_them() {
-    let mut cluster = with_user(3, |it| it.lists_voters = false);
-    for at in 0..3 {
-        cluster.end(at, Presence::Stopped);
-        add(&mut cluster, (at + 1) % 3, "v");
-        cluster.run(GRACE + SECOND);
-        assert!(cluster.disks.iter().all(|it| it.encoded().starts_with(b"piccolo-users 1\n")));
-        cluster.members[at].lists_voters = true;
-        cluster.restart(at);
-        cluster.run(2 * SECOND);
-    }
-    assert_eq!(voters(&cluster, 2), "012");
-    cluster.join(|it| it.lists_voters = false);
-    cluster.run(2 * SECOND);
-    assert!(cluster.disks.iter().all(|it| it.config.is_none()) && cluster.serves(3, "v"));
-}
-
-#[test]
 fn after_an_outage_a_table_without_voters_waits_for_every_member() {
-    let mut cluster = with_user(5, |it| it.lists_voters = false);
-    (0..3).for_each(|at| cluster.end(at, Presence::Stopped));
-    add(&mut cluster, 3, "v");
-    (3..5).for_each(|at| cluster.end(at, Presence::Dead));
+    let mut cluster = with_user(5, |_| {});
+    cluster.run(SECOND);
+    for at in 0..5 {
+        cluster.end(at, Presence::Dead);
+        let stored = &cluster.disks[at];
+        cluster.disks[at] = stored.with_value(UserTable::clone(stored)).into();
+    }
     (0..3).for_each(|at| cluster.restart(at));
     assert_refuses(&mut cluster, 0);
     (3..5).for_each(|at| cluster.restart(at));
     cluster.run(SECOND);
-    assert!(cluster.serves(0, "v"));
+    assert!(cluster.serves(0, "u"));
 }
 
 #[test]
