@@ -17,6 +17,7 @@ mod data_directory;
 mod default_directory;
 mod error;
 mod fd_budget;
+mod file_closer;
 mod fs_directory;
 mod handoff;
 mod listeners;

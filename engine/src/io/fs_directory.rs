@@ -16,6 +16,7 @@ use piccolo_wal::{Directory, DiskError};
 use rustix::fs::{statfs, statvfs};
 use rustix::io::Errno;
 
+use super::file_closer::FileCloser;
 use super::signals::ignore_sigxfsz;
 use super::wal_fsync::{FsyncThread, sync};
 
@@ -52,6 +53,8 @@ pub(crate) struct FsDirectory {
     replaced_file: Option<(String, Arc<File>)>,
     /// The thread for background fsyncs, started by the first one.
     fsync_thread: Option<FsyncThread>,
+    /// Started when the first segment is deleted.
+    closer: Option<FileCloser>,
     /// A histogram of how long the fsyncs of files took.
     pub(super) fsync_durations: Durations,
     /// While set, `sync` skips the WAL's segments. The thread that loads an RDB file at the first
@@ -216,7 +219,16 @@ impl Directory for FsDirectory {
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.close(name);
-        fs::remove_file(self.path.join(name))
+        let path = self.path.join(name);
+        // While a file is open, its deletion only removes the name.
+        let segment = is_segment(name).then(|| File::open(&path).ok()).flatten();
+        fs::remove_file(path)?;
+        let Some(segment) = segment else { return Ok(()) };
+        let closer = match &mut self.closer {
+            Some(closer) => closer,
+            none => none.insert(FileCloser::start()?),
+        };
+        closer.close(segment)
     }
 
     fn sync_names(&mut self) -> io::Result<()> {
@@ -224,9 +236,12 @@ impl Directory for FsDirectory {
     }
 
     fn free_bytes(&mut self) -> io::Result<u64> {
+        // Read first, so that a file that is closed meanwhile does not make the disk look full.
+        let pending_bytes = self.closer.as_ref().map_or(0, FileCloser::pending_bytes);
         let system = statvfs(&self.path)?;
+        let free_bytes = system.f_bavail * system.f_frsize + pending_bytes;
         // Some file systems report no size.
-        Ok(if system.f_blocks == 0 { 1 << 60 } else { system.f_bavail * system.f_frsize })
+        Ok(if system.f_blocks == 0 { 1 << 60 } else { free_bytes })
     }
 }
 
@@ -322,6 +337,24 @@ mod tests {
         assert_eq!(Errno::from_io_error(&refused), Some(Errno::INVAL));
         FsDirectory::open_read_only(Path::new("/proc")).sync_names().unwrap();
         assert!(FsDirectory::open_read_only(Path::new("/proc/missing")).sync_names().is_err());
+    }
+
+    fn scratch(name: &str) -> PathBuf {
+        std::env::temp_dir().join(format!("piccolo-{name}-{}", std::process::id()))
+    }
+
+    #[test]
+    fn a_segment_loses_its_name_at_once_and_its_space_in_the_background() {
+        let path = scratch("deletion");
+        let mut directory = FsDirectory::lock(&path).unwrap();
+        directory.write("1.segment", 0, &vec![1; 1 << 20]).unwrap();
+        directory.remove("1.segment").unwrap();
+        assert_eq!(directory.names().unwrap(), ["lock"]);
+        let closer = directory.closer.as_ref().expect("the writer has freed the space itself");
+        while closer.pending_bytes() > 0 {
+            thread::yield_now();
+        }
+        fs::remove_dir_all(path).unwrap();
     }
 
     #[test]
