@@ -296,6 +296,13 @@ fn options(write: bool) -> fs::OpenOptions {
 fn create_dir_durably(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
+    if let Ok(target) = fs::read_link(&path) {
+        let (link, target) = (path.display(), target.display());
+        return Err(io::Error::other(format!(
+            "{link} is a link to {target}, which does not exist: restore that directory, or delete \
+             the link to start empty"
+        )));
+    }
     create_dir_durably(parent)?;
     DirBuilder::new().mode(0o700).recursive(true).create(&path)?;
     sync_directory(parent)
@@ -355,6 +362,15 @@ mod tests {
             thread::yield_now();
         }
         fs::remove_dir_all(path).unwrap();
+    }
+
+    #[test]
+    fn a_link_to_a_missing_directory_is_named() {
+        let link = scratch("link");
+        std::os::unix::fs::symlink("moved", &link).unwrap();
+        let error = FsDirectory::lock(&link).unwrap_err().to_string();
+        fs::remove_file(link).unwrap();
+        assert!(error.contains("is a link to moved, which does not exist"), "{error}");
     }
 
     #[test]
