@@ -25,10 +25,17 @@ pub(super) struct NodeUsers {
     shared: Arc<SharedUsers>,
     /// `None` until the node knows the leader of some slot.
     voters: Option<Voters>,
-    /// The latest cliques, and the placement and the absent members from which they follow.
-    cliques: Option<(Arc<Cliques>, Arc<TargetPlacement>, BTreeSet<NodeId>)>,
+    cliques: Option<CachedCliques>,
     /// Since when only the handover of its vote has kept the node from exiting.
     handover_since: Option<Moment>,
+}
+
+/// The latest cliques, and what they were computed from.
+#[derive(Debug)]
+struct CachedCliques {
+    cliques: Arc<Cliques>,
+    target: Arc<TargetPlacement>,
+    absent_members: BTreeSet<NodeId>,
 }
 
 impl NodeUsers {
@@ -44,13 +51,18 @@ impl NodeUsers {
         }
         let absent = || state.members().filter(|it| !it.state.is_live());
         let ids: BTreeSet<NodeId> = absent().map(|it| it.id).collect();
-        self.cliques.take_if(|it| !Arc::ptr_eq(&it.1, &state.target) || it.2 != ids);
+        self.cliques
+            .take_if(|it| !Arc::ptr_eq(&it.target, &state.target) || it.absent_members != ids);
         let compute = || {
             let names: BTreeSet<&str> = absent().map(|it| it.name.as_str()).collect();
             let cliques = Cliques::of_placement(&state.target.placement, |it| !names.contains(it));
-            (cliques.into(), state.target.clone(), ids)
+            CachedCliques {
+                cliques: cliques.into(),
+                target: state.target.clone(),
+                absent_members: ids,
+            }
         };
-        self.cliques.get_or_insert_with(compute).0.clone()
+        self.cliques.get_or_insert_with(compute).cliques.clone()
     }
 }
 
