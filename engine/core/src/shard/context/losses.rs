@@ -132,8 +132,9 @@ fn warning(shard: u16, loss: Loss, affected: AffectedSlots) -> String {
         ),
         Loss::ElectionWithoutVoter => format!(
             "DATA LOST (possibly): shard {shard}: {slots} {continues} on nodes that have restarted \
-             after a crash, without a replica that is down. If those nodes crashed together, the \
-             writes since their last fsync are missing; --sync always prevents that"
+             after a crash, without a replica that is down. Nothing is lost if only their \
+             processes were killed. If their machines lost power together, the writes since their \
+             last fsync are missing; --sync always prevents that"
         ),
         Loss::RecreatedInCache => format!(
             "shard {shard}: {slots} {are} recreated empty here, because the cache has lost a node; \
