@@ -3,8 +3,6 @@
 mod bitfield;
 mod search;
 
-use piccolo_schema::features::COLLECTIONS;
-
 use super::arguments::match_keyword;
 use super::bad_argument::{BadArgument, parse_integer};
 use super::call::{Call, HandlerResult, slot};
@@ -18,7 +16,6 @@ use bitfield::{Field, bitfield, store_field_value, stored_string_or_empty};
 use search::{bitcount, bitpos};
 
 pub(super) const ROWS: &[Row] = commands! {
-    requires COLLECTIONS;
     "getbit" 3 [READONLY FAST] (1 1 1) Bitmap "2.2.0" slot!(getbit),
         "Get one bit of a string";
     "setbit" 4 [WRITE DENYOOM] (1 1 1) Bitmap "2.2.0" slot!(setbit),
@@ -27,7 +24,7 @@ pub(super) const ROWS: &[Row] = commands! {
         order: Order::WRITE;
     "bitcount" -2 [READONLY] (1 1 1) Bitmap "2.6.0" slot!(bitcount),
         "Count the bits that are set",
-        has_extended_option: |args| args.len() == 3, note: "As in Valkey, the end is optional.";
+        note: "As in Valkey, the end is optional.";
     "bitpos" -3 [READONLY] (1 1 1) Bitmap "2.8.7" slot!(bitpos),
         "Find the first set or clear bit";
     "bitfield" -2 [WRITE DENYOOM] (1 1 1) Bitmap "3.2.0" slot!(bitfield, true),
@@ -38,7 +35,6 @@ pub(super) const ROWS: &[Row] = commands! {
     "bitop" -4 [WRITE DENYOOM] (2 -1 1) Bitmap "2.6.0" slot!(bitop),
         "Store the result of a bitwise operation on strings",
         key_flags: &["OW update", "RO access"], event: Event::ByHandler,
-        has_extended_option: |args| Operator::parse(args.get(1)).is_ok_and(Operator::is_extended),
         cross_slot: Some(CrossSlotPlan::Bitop);
 };
 
@@ -92,10 +88,6 @@ impl Operator {
                 ("one", One),
             ],
         )
-    }
-
-    fn is_extended(self) -> bool {
-        matches!(self, Diff | Diff1 | AndOr | One)
     }
 
     fn check_source_count(self, count: usize) -> HandlerResult {

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use piccolo_resp::reply::bulk_bytes;
 use piccolo_resp::{Args, Reply, number};
-use piccolo_schema::features::MESSAGING;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Collection, CollectionError, Kind};
 
@@ -28,7 +27,6 @@ use crate::spec::Command;
 use crate::{key_at, streams};
 
 pub(crate) const ROWS: &[Row] = commands! {
-    requires MESSAGING;
     "blpop" -3 [WRITE BLOCKING KEY_BY_KEY] (1 -2 1) List "2.0.0" slot!(pop, Kind::List, Head),
         "Pop the head of the first non-empty list, or wait for one",
         blocks: Some(Syntax::Pop(Kind::List, Head)), key_flags: &["RW access delete"],

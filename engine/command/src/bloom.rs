@@ -10,7 +10,6 @@ pub(crate) mod layout;
 mod sizing;
 
 use piccolo_rdb::bloom::{Header, HeaderError};
-use piccolo_schema::features::MODULE_TYPES;
 use piccolo_store::collection::Collection;
 use piccolo_store::collection::CollectionType::Bloom;
 
@@ -29,7 +28,6 @@ use sizing::Parameters;
 const CHANGED_BYTES_ALWAYS_ALLOWED: usize = if cfg!(test) { 1 << 20 } else { 128 << 20 };
 
 pub(super) const ROWS: &[Row] = commands! {
-    requires MODULE_TYPES;
     "bf.reserve" -4 [WRITE DENYOOM] (1 1 1) Bloom "1.0.0" slot!(reserve),
         "Create a Bloom filter with an error rate and a capacity",
         categories: "@write @fast @bloom", key_flags: &["RW insert"],

@@ -17,7 +17,6 @@ pub(crate) mod sort;
 pub(crate) mod sorted_sets;
 
 use piccolo_resp::{Args, Reply};
-use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind;
 use piccolo_store::keyspace::Keyspace;
 
@@ -44,7 +43,6 @@ macro_rules! combiner {
 pub(crate) use combiner;
 
 pub(super) const ROWS: &[Row] = commands! {
-    requires COLLECTIONS;
     "lmpop" -4 [WRITE MOVABLEKEYS KEY_BY_KEY] (COUNTED) List "7.0.0" slot!(pops::pop, Kind::List),
         "Pop elements from the first non-empty list",
         key_flags: &["RW access delete"], event: Event::MultiPop(Kind::List, 1),
@@ -77,11 +75,9 @@ pub(super) const ROWS: &[Row] = commands! {
         combiner: combiner!(sets::store, Difference), key_flags: &["OW update", "RO access"];
     "zinter" -3 [READONLY MOVABLEKEYS] (COUNTED) SortedSet "6.2.0" Slot(run_in_slot),
         "Get the intersection of sorted sets",
-        has_extended_option: |args| sorted_sets::aggregates_count(args, 1),
         combiner: combiner!(sorted_sets::write_result, Intersection);
     "zunion" -3 [READONLY MOVABLEKEYS] (COUNTED) SortedSet "6.2.0" Slot(run_in_slot),
         "Get the union of sorted sets",
-        has_extended_option: |args| sorted_sets::aggregates_count(args, 1),
         combiner: combiner!(sorted_sets::write_result, Union);
     "zdiff" -3 [READONLY MOVABLEKEYS] (COUNTED) SortedSet "6.2.0" Slot(run_in_slot),
         "Get the difference of sorted sets",
@@ -92,13 +88,11 @@ pub(super) const ROWS: &[Row] = commands! {
     "zinterstore" -4 [WRITE DENYOOM MOVABLEKEYS] (ONE_AND_COUNTED) SortedSet "2.0.0"
         Slot(run_in_slot),
         "Store the intersection of sorted sets",
-        has_extended_option: |args| sorted_sets::aggregates_count(args, 2),
         combiner: combiner!(sorted_sets::store, Intersection),
         key_flags: &["OW update", "RO access"];
     "zunionstore" -4 [WRITE DENYOOM MOVABLEKEYS] (ONE_AND_COUNTED) SortedSet "2.0.0"
         Slot(run_in_slot),
         "Store the union of sorted sets",
-        has_extended_option: |args| sorted_sets::aggregates_count(args, 2),
         combiner: combiner!(sorted_sets::store, Union), key_flags: &["OW update", "RO access"];
     "zdiffstore" -4 [WRITE DENYOOM MOVABLEKEYS] (ONE_AND_COUNTED) SortedSet "6.2.0"
         Slot(run_in_slot),

@@ -1,7 +1,6 @@
 //! The subcommand tables of container commands such as CLIENT and CONFIG. As in Redis 7, a
 //! subcommand is named `container|subcommand`.
 
-use super::databases::SCRIPT_FEATURES;
 use super::executor::Executor::{Messaging, ScriptCache, ScriptShow, Server, Session, Slot};
 use super::object;
 use super::pubsub::MessagingCommand::{
@@ -319,21 +318,20 @@ pub(super) const SLOWLOG: &[Row] = commands! {
 pub(super) const SCRIPT: &[Row] = commands! {
     "script|exists" -3 [NOSCRIPT] (0 0 0) Scripting "2.6.0" ScriptCache(Exists),
         "Determine which scripts are in the script cache",
-        requires: SCRIPT_FEATURES, tips: &[tip::ALL_SHARDS, tip::AGG_LOGICAL_AND];
+        tips: &[tip::ALL_SHARDS, tip::AGG_LOGICAL_AND];
     "script|flush" -2 [NOSCRIPT NOQUEUE] (0 0 0) Scripting "2.6.0" ScriptCache(Flush),
         "Clear the script cache on every node",
-        requires: SCRIPT_FEATURES, tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED];
+        tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED];
     "script|help" 2 [LOADING STALE UNLISTED] (0 0 0) Scripting "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "script|kill" 2 [NOSCRIPT NOQUEUE] (0 0 0) Scripting "2.6.0" ScriptCache(Kill),
         "Abort and roll back the scripts on this node, and its clients' scripts across slots",
-        requires: SCRIPT_FEATURES, tips: &[tip::ALL_SHARDS, tip::ONE_SUCCEEDED],
+        tips: &[tip::ALL_SHARDS, tip::ONE_SUCCEEDED],
         note: "Works only if it arrives on a shard that is not running a script.";
     "script|load" 3 [NOSCRIPT STALE] (0 0 0) Scripting "2.6.0" ScriptCache(Load),
         "Load a script into the script cache on every node",
-        requires: SCRIPT_FEATURES, tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
+        tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
         note: "Inside MULTI, or if memory or disk is full, loads it only on this node.";
     "script|show" 3 [NOSCRIPT STALE] (0 0 0) Scripting "8.0.0" ScriptShow,
-        "Return the source of a script in the script cache",
-        requires: SCRIPT_FEATURES;
+        "Return the source of a script in the script cache";
 };

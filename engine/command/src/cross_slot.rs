@@ -125,8 +125,7 @@ impl Copies {
 
     /// No keys, and the settings of a shard.
     pub fn with_settings(hasher: KeyHasher, settings: &CommandSettings) -> Self {
-        // No member replicates a copy.
-        let settings = CommandSettings { lacking_features: 0, ..settings.clone() };
+        let settings = settings.clone();
         let mut tables = Tables::new();
         tables.select(Database::whole().next().unwrap_or_default());
         let (now, version) = (UnixMillis(0), Version::ZERO);
@@ -216,8 +215,7 @@ impl Copies {
 }
 
 /// `VALUE.GET key [key ...]`: replies with the dump of each key, or with null if they are too large
-/// to transfer. It never sends a module type, which release 0.4.0 would take for an absent key.
-/// Later coordinators read those with a [`transfer`].
+/// to transfer. It never sends a module type: coordinators read those with a [`transfer`].
 pub(crate) fn get_values(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let module_type = (1..args.len()).find_map(|index| {
         let entry = keyspace.inspect(key_at(args, keyspace, index))?;

@@ -1,20 +1,8 @@
 //! Parsing of database numbers, and the error replies that concern databases.
 
-use piccolo_resp::{Args, number};
+use piccolo_resp::number;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{DATABASES, SCRIPT_TEXTS};
 use piccolo_schema::locator::Locator;
-
-use super::cross_slot::CrossSlotPlan;
-use super::spec::{Command, Place};
-
-/// The features of scripts and of databases other than 0. Every member needs them, not only the
-/// slot's leader: an older member would treat every database as database 0.
-pub const SCRIPT_FEATURES: u64 = DATABASES | SCRIPT_TEXTS;
-
-/// The error while a member lacks [`SCRIPT_FEATURES`].
-pub const UPGRADE_NEEDED_ERROR: &str = "ERR a member of the cluster runs a version without scripts \
-     or databases other than 0. Nothing was changed; upgrade every node first.";
 
 /// The error for a command whose keys must share a slot, but do not.
 pub const CROSS_SLOT_ERROR: &str = "CROSSSLOT Keys in request don't hash to the same slot: \
@@ -73,17 +61,5 @@ pub(super) fn parse_in_same_slot(
         Err(UNLISTED_DATABASE_ERROR)
     } else {
         Err(CROSS_SLOT_DATABASE_ERROR)
-    }
-}
-
-/// Whether a command requires [`SCRIPT_FEATURES`], or names a database other than 0.
-pub fn needs_databases_feature(command: &Command, args: &Args<'_>) -> bool {
-    let is_number = |word: &[u8]| matches!(word, [b'1'..=b'9', ..]);
-    match command.place {
-        _ if command.requires() & SCRIPT_FEATURES != 0 => true,
-        Place::Across(_) if command.cross_slot() != Some(CrossSlotPlan::Sort) => {
-            args.iter().skip(1 + command.keys.last as usize).any(is_number)
-        }
-        _ => false,
     }
 }

@@ -6,7 +6,6 @@ use piccolo_rdb::Format;
 use piccolo_rdb::encode::{self, ExpiringHash};
 use piccolo_rdb::payload::{self, Elements, Limits, PayloadError, Value, ensure};
 use piccolo_resp::Args;
-use piccolo_schema::features::{DUMP_FORMATS, EXTENDED_COMMANDS, FIELD_EXPIRY};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Collection, Editor, Kind, OwnedCollection};
@@ -28,18 +27,16 @@ const DECODED_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 4 * VALUE_BYTE
 const RECENT_USE_SECONDS: i64 = 60;
 
 pub(super) const ROWS: &[Row] = commands! {
-    requires EXTENDED_COMMANDS;
     "dump" 2 [READONLY MAY_TAKE_LONG] (1 1 1) Generic "2.6.0" slot!(dump),
         "Serialize the value of a key",
         tips: &[tip::NONDETERMINISTIC],
         note: "See [DUMP and RESTORE](../operations/moving-keys.md#dump-and-restore).";
     "piccolo.dump" 3 [READONLY MAY_TAKE_LONG] (1 1 1) Generic "7.0.0" slot!(dump),
         "Serialize the value of a key for a given server",
-        requires: EXTENDED_COMMANDS | DUMP_FORMATS, tips: &[tip::NONDETERMINISTIC],
+        tips: &[tip::NONDETERMINISTIC],
         note: "See [DUMP and RESTORE](../operations/moving-keys.md#dump-and-restore).";
     "restore" -4 [WRITE DENYOOM DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "2.6.0" slot!(restore),
         "Create a key from a serialized value",
-        requires: EXTENDED_COMMANDS | FIELD_EXPIRY,
         key_flags: &["OW update"], event: Event::ByHandler,
         note: "`IDLETIME` and `FREQ` set the key's use count for eviction. `MERGE` \
             [adds to a stream](../operations/moving-keys.md#restoring-a-stream-in-parts).",
@@ -47,7 +44,6 @@ pub(super) const ROWS: &[Row] = commands! {
     "restore-asking" -4 [WRITE DENYOOM ASKING DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "3.0.0"
         slot!(restore),
         "RESTORE, as the MIGRATE of a Redis Cluster node sends it",
-        requires: EXTENDED_COMMANDS | FIELD_EXPIRY,
         key_flags: &["OW update"], event: Event::ByHandler;
 };
 

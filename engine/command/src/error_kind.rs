@@ -10,7 +10,7 @@ use super::combine::packed::TransferSize;
 pub const MEMBER_TOO_OLD_ERROR: &str = "ERR a member of the cluster runs a version without this \
      command. Nothing was changed; upgrade every node first, and remove any --compatible-with.";
 
-/// The start of each error about an old member. Releases differ in the rest of the text.
+/// The start of each error about an old member. Release 0.7.0 has several endings.
 const OLD_MEMBER_ERROR_PREFIX: &str = "ERR a member of the cluster runs a version";
 
 /// The start of the error for a request that does not fit in a frame between nodes.
@@ -120,20 +120,13 @@ static GENERIC_ERROR_KINDS: LazyLock<[(String, ReplyErrorKind); 4]> = LazyLock::
 
 #[cfg(test)]
 mod tests {
-    use piccolo_store::collection::CollectionError;
 
     use super::*;
-    use crate::databases::UPGRADE_NEEDED_ERROR;
 
     #[test]
-    fn an_old_member_is_recognized_in_the_wording_of_every_release() {
-        let of_0_2_0 = "ERR a member of the cluster runs a version that has no scripts, and \
-             database 0 alone. Nothing was changed; upgrade every node first.";
-        let collections = CollectionError::OldMember.to_string();
-        for text in [UPGRADE_NEEDED_ERROR, MEMBER_TOO_OLD_ERROR, &collections, of_0_2_0] {
-            let kind = ReplyErrorKind::of(format!("-{text}\r\n").as_bytes());
-            assert_eq!(kind, Some(ReplyErrorKind::UpgradeNeeded), "{text}");
-        }
+    fn an_old_member_is_recognized() {
+        let kind = ReplyErrorKind::of(format!("-{MEMBER_TOO_OLD_ERROR}\r\n").as_bytes());
+        assert_eq!(kind, Some(ReplyErrorKind::UpgradeNeeded));
     }
 
     #[test]

@@ -9,7 +9,6 @@ mod point;
 mod query;
 mod search;
 
-use piccolo_schema::features::EXTENDED_COMMANDS;
 use piccolo_store::collection::Kind;
 use smallvec::SmallVec;
 
@@ -27,7 +26,6 @@ use point::Point;
 use query::Syntax::{Radius, RadiusByMember, Search};
 
 pub(super) const ROWS: &[Row] = commands! {
-    requires EXTENDED_COMMANDS;
     "geoadd" -5 [WRITE DENYOOM] (1 1 1) Geo "3.2.0" slot!(geoadd),
         "Add members with their positions to a geo index",
         key_flags: &["RW update"], event: Event::Edit("zadd"), order: Order::ADDITION;

@@ -6,7 +6,6 @@ mod register;
 mod sketch;
 mod sparse;
 
-use piccolo_schema::features::EXTENDED_COMMANDS;
 use piccolo_store::keyspace::{Key, Keyspace};
 use smallvec::SmallVec;
 
@@ -26,7 +25,6 @@ use sketch::{CACHED_COUNT_OFFSET, HEADER_BYTES, STALE_FLAG, STALE_FLAG_OFFSET, S
 const PATCH_RECORD_BYTES: usize = 32;
 
 pub(super) const ROWS: &[Row] = commands! {
-    requires EXTENDED_COMMANDS;
     "pfadd" -2 [WRITE DENYOOM FAST] (1 1 1) HyperLogLog "2.8.9" slot!(pfadd),
         "Add elements to a HyperLogLog",
         key_flags: &["RW insert"], order: Order::WRITE;

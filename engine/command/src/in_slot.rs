@@ -4,7 +4,6 @@
 use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
 
-use super::error_kind::MEMBER_TOO_OLD_ERROR;
 use super::events;
 use super::spec::{Command, Place, Sweep};
 use super::sweep::{self, ScanOptions, SlotKeys, check_flush_mode};
@@ -23,9 +22,6 @@ pub(super) fn run(
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) {
-    if command.needs_upgrade(args, keyspace.lacking_features()) {
-        return reply.error(MEMBER_TOO_OLD_ERROR);
-    }
     keyspace.set_reading(!command.is_write());
     match command.place {
         Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler)

@@ -17,7 +17,6 @@ mod set;
 mod set_many;
 pub(crate) mod stored;
 
-use piccolo_schema::features::MODULE_TYPES;
 use piccolo_store::collection::CollectionError;
 
 use crate::bad_argument::BadArgument;
@@ -33,7 +32,6 @@ use crate::spec::SessionCommand::Help;
 /// Redis declares no kind of access for these keys, and only the first key of JSON.MGET. The rows
 /// are complete, because permissions, locks and tracking depend on them.
 pub(super) const ROWS: &[Row] = commands! {
-    requires MODULE_TYPES;
     "json.get" -2 [READONLY] (1 1 1) Json "1.0.0" slot!(run, get::get),
         "Get the values at paths of a document";
     "json.mget" -3 [READONLY] (1 -2 1) Json "1.0.0" Split(get::get_many, Merge::Values),
@@ -107,7 +105,7 @@ const DEBUG: &[Row] = commands! {
         categories: "@read @json";
     "json.debug|memory" -3 [READONLY] (2 2 1) Json "1.0.0" slot!(run, inspect::memory),
         "Get the sizes of the values at a path",
-        requires: MODULE_TYPES, note: "The length of the compact text.";
+        note: "The length of the compact text.";
 };
 
 /// Runs a handler. For a key of another type, these commands have an error of their own.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use piccolo_rdb::Format;
 use piccolo_resp::{Args, number};
 use piccolo_schema::collection::CollectionType;
-use piccolo_schema::features::EXTENDED_COMMANDS;
 
 use crate::arguments::is_keyword;
 use crate::bad_argument::parse_integer;
@@ -30,7 +29,6 @@ const HOST_BYTES_MAX: usize = 255;
 pub(super) const ROWS: &[Row] = commands! {
     "migrate" -6 [WRITE DANGEROUS MOVABLEKEYS NOQUEUE] (MIGRATE) Generic "2.6.0" Server(Migrate),
         "Move or copy keys to another server",
-        requires: EXTENDED_COMMANDS,
         key_flags: &["RW access delete", "RW access delete incomplete"],
         secrets: AUTH_OPTIONS, tips: &[tip::NONDETERMINISTIC],
         note: "Not in scripts. See [MIGRATE](../operations/moving-keys.md#migrate).";

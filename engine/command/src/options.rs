@@ -58,13 +58,6 @@ fn has_digest(value: Option<&[u8]>, digest: &[u8]) -> bool {
     value.is_some_and(|value| digest_of(value).eq_ignore_ascii_case(digest))
 }
 
-/// Whether IFDEQ or IFDNE is among the options from argument `first` on.
-pub(super) fn has_digest_condition(args: &Args<'_>, first: usize) -> bool {
-    let mut words = args.iter().skip(first);
-    let option = words.find_map(|word| parse_condition(word, Some(b"")));
-    matches!(option, Some(Condition::DigestEquals(_) | Condition::DigestDiffers(_)))
-}
-
 /// What happens to the key's expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Expiry {

@@ -5,7 +5,6 @@ pub mod counts;
 pub mod directory;
 
 use piccolo_resp::{Args, Reply};
-use piccolo_schema::features::MESSAGING;
 
 use crate::executor::Executor::{Container, Messaging, Session};
 use crate::help;
@@ -33,7 +32,6 @@ const RAISED_MESSAGE_LIMIT_ERROR: &str = "ERR a message is limited to the hard \
     transaction. This message was not published.";
 
 pub(crate) const ROWS: &[Row] = commands! {
-    requires MESSAGING;
     "publish" 3 [PUBSUB STALE FAST MAY_WRITE] (0 0 0) PubSub "2.0.0" Messaging(Publish(Channel)),
         "Send a message to the subscribers of a channel",
         note: "Counts receivers on all nodes. See [messaging](../applications/messaging.md).";
@@ -68,7 +66,6 @@ pub(crate) const ROWS: &[Row] = commands! {
 };
 
 const PUBSUB: &[Row] = commands! {
-    requires MESSAGING;
     "pubsub|channels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) PubSub "2.8.0" Messaging(Channels(Channel)),
         "List the channels that have subscribers",
         note: "Every `PUBSUB` subcommand covers all nodes, but only this node at the cluster port.";
@@ -164,9 +161,6 @@ pub struct UncommittedMessages {
     pub(crate) messages: Vec<Message>,
     /// The memory that `messages` take, which has a limit.
     bytes: usize,
-    /// PUBLISH is refused because a member is too old for Pub/Sub. [`Self::take`] does not reset
-    /// it.
-    pub is_refused: bool,
     /// What the subscribers' output limit allows, if that is above [`MESSAGE_BYTES_MAX`].
     pub raised_bytes_max: usize,
 }

@@ -1,8 +1,6 @@
 //! A row of the command table, the `commands!` macro for writing rows, and their numbering at
 //! compile time.
 
-use piccolo_resp::Args;
-
 use super::blocking::Syntax;
 use super::combine::Combiner;
 use super::cross_slot::CrossSlotPlan;
@@ -13,8 +11,7 @@ use super::order::Order;
 use super::plain_read::AtFollower;
 use super::spec::{Command, Flags, Place};
 
-/// Everything about a command: its row in the command table. The named columns are not fields of
-/// [`Command`], because programs can build that with a literal.
+/// Everything about a command: its row in the command table.
 #[derive(Clone, Copy)]
 pub(super) struct Row {
     /// The positional columns, without the number and the subcommands.
@@ -24,11 +21,8 @@ pub(super) struct Row {
     pub(super) executor: Executor,
     /// The group that clients see. The `group` of `command` is computed from it.
     pub(super) group: CommandGroup,
-    /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
+    /// The [feature bits](piccolo_schema::features) that all members need for the command.
     pub(super) requires: u64,
-    /// Whether the arguments use an option that also requires `EXTENDED_COMMANDS`. This is for a
-    /// new option of a command that was already released.
-    pub(super) has_extended_option: fn(&Args<'_>) -> bool,
     /// The subcommands of a container.
     pub(super) subcommands: &'static [Row],
     /// The lines of a container's HELP.
@@ -72,18 +66,12 @@ pub(super) struct Row {
 
 impl Row {
     /// A row whose other named columns have their defaults.
-    pub(super) const fn new(
-        command: Command,
-        executor: Executor,
-        group: CommandGroup,
-        requires: u64,
-    ) -> Self {
+    pub(super) const fn new(command: Command, executor: Executor, group: CommandGroup) -> Self {
         Self {
             command,
             executor,
             group,
-            requires,
-            has_extended_option: |_| false,
+            requires: 0,
             subcommands: &[],
             help: &[],
             combiner: None,
@@ -126,14 +114,12 @@ pub(super) mod tip {
 /// Builds a command table. The positional columns of a row: name, arity, flags, (first key, last
 /// key, step) or (a constant of `KeySpec`), group, the Redis version that introduced the command,
 /// its [`Executor`], and summary. Any other field of [`Row`] can follow as `name: value`.
-///
-/// `requires FEATURES;` before the first row sets the default of that column for the table.
 macro_rules! commands {
     (@keys ($first:literal $last:literal $step:literal)) => {
         $crate::key_spec::KeySpec::fixed($first, $last, $step)
     };
     (@keys ($name:ident)) => { $crate::key_spec::KeySpec::$name };
-    (requires $requires:expr; $($name:literal $arity:literal [$($flag:ident)*] $keys:tt
+    ($($name:literal $arity:literal [$($flag:ident)*] $keys:tt
         $group:ident $since:literal $executor:expr, $summary:literal
         $(, $column:ident: $value:expr)*;)*) => {
         &[$({
@@ -151,11 +137,10 @@ macro_rules! commands {
             };
             $crate::row::Row {
                 $($column: $value,)*
-                ..$crate::row::Row::new(command, executor, group, $requires)
+                ..$crate::row::Row::new(command, executor, group)
             }
         }),*]
     };
-    ($name:literal $($rows:tt)*) => { commands!(requires 0; $name $($rows)*) };
 }
 pub(super) use commands;
 

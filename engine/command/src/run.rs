@@ -13,7 +13,7 @@ use super::cross_slot::transfer;
 use super::pubsub::MessagingCommand;
 use super::script::{ScriptLimits, ScriptingState};
 use super::spec::Flags;
-use super::{Command, Place, ScriptGivenBy, databases, in_slot};
+use super::{Command, Place, ScriptGivenBy, in_slot};
 
 /// The error when a write needs more memory than is free. It starts like the OOM error of Redis.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'. \
@@ -54,8 +54,6 @@ pub struct Execution<'a> {
     pub body: &'a [u8],
     /// Set if memory is full: the error for commands that need memory.
     pub oom_error: Option<&'static str>,
-    /// Whether all members support databases. A requester on an old version cannot have checked.
-    pub cluster_supports_databases: bool,
     /// Scratch space for the parsed arguments.
     pub argument_spans: &'a mut Vec<Span>,
     /// The shard's scripting state.
@@ -71,12 +69,8 @@ pub(crate) fn request_parser(is_internal: bool) -> Parser {
     Parser::new(if is_internal { internal } else { limits })
 }
 
-/// Applies `map` to each known command of a request.
-fn map_known_commands<T>(
-    kind: RequestKind,
-    body: &[u8],
-    map: impl Fn(&Command, &Args<'_>) -> T,
-) -> impl Iterator<Item = T> {
+/// The known commands of a request.
+fn known_commands(kind: RequestKind, body: &[u8]) -> impl Iterator<Item = &'static Command> {
     let (mut parser, mut at, mut spans) =
         (request_parser(kind == RequestKind::Sweep), 0, Vec::new());
     let next = move || {
@@ -86,11 +80,10 @@ fn map_known_commands<T>(
         };
         at = end;
         let args = Args::new(body, &spans);
-        let command = match kind {
+        Some(match kind {
             RequestKind::Sweep => super::find_internal(args.get(0)),
             RequestKind::Command | RequestKind::Unit => super::resolve(&args).ok(),
-        };
-        Some(command.map(|command| map(command, &args)))
+        })
     };
     std::iter::from_fn(next).flatten()
 }
@@ -98,14 +91,8 @@ fn map_known_commands<T>(
 /// Whether `predicate` is true for any command of a request.
 #[cold]
 pub fn any_command(kind: RequestKind, body: &[u8], predicate: impl Fn(&Command) -> bool) -> bool {
-    map_known_commands(kind, body, |command, _| predicate(command)).any(|matches| matches)
+    known_commands(kind, body).any(&predicate)
         || kind == RequestKind::Sweep && transfer::equivalent_command(body).is_some_and(predicate)
-}
-
-/// The feature bits that the commands of a request [require](Command::requires_with).
-#[cold]
-pub fn required_features(kind: RequestKind, body: &[u8]) -> u64 {
-    map_known_commands(kind, body, Command::requires_with).fold(0, |all, features| all | features)
 }
 
 /// Whether a request may use other databases than the one in which it starts, or checks a watch.
@@ -194,8 +181,8 @@ impl Execution<'_> {
     }
 
     /// Runs the command at offset `at` and returns its end offset, or `at` if parsing fails.
-    /// Replies with an error instead if the command needs memory and memory is full, or needs
-    /// databases and a member lacks them. `internal` looks it up among the internal commands.
+    /// Replies with an error instead if the command needs memory and memory is full. `internal`
+    /// looks it up among the internal commands.
     fn run_one(
         &mut self,
         at: usize,
@@ -203,14 +190,7 @@ impl Execution<'_> {
         keyspace: &mut Keyspace<'_>,
         reply: &mut Reply<'_>,
     ) -> usize {
-        let Self {
-            slot,
-            body,
-            oom_error,
-            cluster_supports_databases,
-            ref mut argument_spans,
-            ref mut scripts,
-        } = *self;
+        let Self { slot, body, oom_error, ref mut argument_spans, ref mut scripts } = *self;
         let Ok(Parsed::Command { end, .. }) =
             request_parser(internal).next(body, at, argument_spans)
         else {
@@ -231,12 +211,6 @@ impl Execution<'_> {
         };
         match (command, oom_error) {
             (Some(command), Some(text)) if command.needs_memory() => reply.error(text),
-            (Some(command), _)
-                if !cluster_supports_databases
-                    && databases::needs_databases_feature(command, &args) =>
-            {
-                reply.error(databases::UPGRADE_NEEDED_ERROR);
-            }
             (Some(command @ Command { place: Place::Script(ScriptGivenBy::Text), .. }), _) => {
                 let limits =
                     ScriptLimits { slot: Some(slot), only_reads: !command.is_write(), oom_error };

@@ -1,8 +1,6 @@
 //! The rows of MONITOR, MODULE, CLUSTERSCAN and the commands that save. The client's shard executes
 //! them.
 
-use piccolo_schema::features::{BACKUPS, EXTENDED_COMMANDS};
-
 use crate::executor::Executor::{Container, Server, Session};
 use crate::help;
 use crate::row::{Row, commands, tip};
@@ -17,16 +15,13 @@ pub(crate) const ROWS: &[Row] = commands! {
         note: "See [monitoring](../operations/monitoring.md#monitor).";
     "save" 1 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "1.0.0" Server(Save),
         "Fsync the write-ahead log of every live node",
-        requires: EXTENDED_COMMANDS,
         note: "Only `piccolo redis-server` also writes an RDB file. See \
             [persistence](../operations/persistence.md#save-and-bgsave).";
     "bgsave" -1 [ADMIN NOSCRIPT NOQUEUE] (0 0 0) Server "1.0.0" Server(BgSave),
         "Fsync the write-ahead log of every live node",
-        requires: EXTENDED_COMMANDS,
         note: "Like `SAVE`, it replies after the fsync.";
     "sync" 1 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "1.0.0" Server(ServerCommand::Sync),
         "Send an RDB file of the whole cluster",
-        requires: BACKUPS,
         note: "Only for [`redis-cli --rdb`](../operations/moving-out.md#fetching-an-rdb-file), \
             not for replicas. Needs read access to all keys.";
     "replconf" -1 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "3.0.0"
@@ -39,13 +34,11 @@ pub(crate) const ROWS: &[Row] = commands! {
         note: "Refused without `--data-dir`.";
     "piccolo.backup" 3 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0" Server(PiccoloBackup),
         "Read a part of a backup of the cluster",
-        requires: BACKUPS,
         note: "Not in Redis: for \
             [`piccolo backup`](../operations/backups.md). Needs read access to all keys.";
     "piccolo.restore" 3 [WRITE ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0"
         Server(PiccoloRestore),
         "Write a part of a backup into the cluster",
-        requires: BACKUPS,
         categories: "@admin @slow @dangerous",
         note: "Not in Redis: for \
             [`piccolo restore`](../operations/backups.md). Needs write access to all keys.";

@@ -27,8 +27,6 @@ pub(crate) use waiting::{
     claimable_count, has_entries_after, parse_blocking, undelivered_count, write_last_id,
 };
 
-use piccolo_schema::features::{COLLECTIONS, EXTENDED_COMMANDS};
-
 use super::arguments::End;
 use super::blocking::Syntax;
 use super::call::slot;
@@ -41,11 +39,10 @@ use super::spec::SessionCommand::Help;
 use crate::cross_slot::CrossSlotPlan;
 
 pub(super) const ROWS: &[Row] = commands! {
-    requires COLLECTIONS;
     "xadd" -5 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xadd),
         "Add an entry to a stream",
         key_flags: &["RW update"], tips: &[tip::NONDETERMINISTIC],
-        event: Event::NewKey, has_extended_option: entries::xadd_has_extended_option,
+        event: Event::NewKey,
         note: "See [streams](../applications/data-types.md#streams).",
         order: Order::ADDITION;
     "xlen" 2 [READONLY FAST] (1 1 1) Stream "5.0.0" slot!(entries::xlen),
@@ -60,16 +57,15 @@ pub(super) const ROWS: &[Row] = commands! {
         key_flags: &["RW delete"], order: Order::REMOVAL;
     "xdelex" -5 [WRITE FAST] (1 1 1) Stream "8.2.0" slot!(delete::xdelex),
         "Remove entries, optionally with their pending entries or only if they are acknowledged",
-        requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW delete"],
+        key_flags: &["RW delete"],
         event: Event::ByHandler, order: Order::REMOVAL;
     "xcfgset" -2 [WRITE FAST] (1 1 1) Stream "8.6.0" slot!(idempotence::xcfgset),
         "Set how many idempotent ids a stream keeps, and for how long",
-        requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW update"],
+        key_flags: &["RW update"],
         event: Event::ByHandler;
     "xtrim" -4 [WRITE] (1 1 1) Stream "5.0.0" slot!(trim::xtrim),
         "Remove the oldest entries",
         key_flags: &["RW delete"], tips: &[tip::NONDETERMINISTIC],
-        has_extended_option: trim::xtrim_has_extended_option,
         note: "`~` may keep another number of entries.",
         order: Order::TRIM;
     "xsetid" -3 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xsetid),
@@ -77,12 +73,11 @@ pub(super) const ROWS: &[Row] = commands! {
         key_flags: &["RW update"];
     "xread" -4 [READONLY BLOCKING MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xread),
         "Get the entries after an id from one or more streams",
-        has_extended_option: waiting::reads_last_entry,
         blocks: Some(Syntax::StreamRead),
         cross_slot: Some(CrossSlotPlan::ReadStreams);
     "xreadgroup" -7 [WRITE BLOCKING MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xreadgroup),
         "Deliver new or pending entries to a consumer",
-        key_flags: &["RO access"], has_extended_option: waiting::has_claim,
+        key_flags: &["RO access"],
         blocks: Some(Syntax::StreamRead), event: Event::ByHandler, keymiss: true,
         note: "If the stream is deleted or replaced during `BLOCK`, the error is that of \
             Redis 7.2: `NOGROUP` or `WRONGTYPE`.",
@@ -92,11 +87,11 @@ pub(super) const ROWS: &[Row] = commands! {
         key_flags: &["RW update"], event: Event::ByHandler, keymiss: true, order: Order::REMOVAL;
     "xackdel" -6 [WRITE FAST] (1 1 1) Stream "8.2.0" slot!(delete::xackdel),
         "Acknowledge pending entries and remove them from the stream",
-        requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW update delete"],
+        key_flags: &["RW update delete"],
         event: Event::ByHandler, keymiss: true, order: Order::REMOVAL;
     "xnack" -7 [WRITE FAST] (1 1 1) Stream "8.8.0" slot!(nack::xnack),
         "Release pending entries, so that any consumer can claim them at once",
-        requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW update"],
+        key_flags: &["RW update"],
         event: Event::ByHandler;
     "xpending" -3 [READONLY] (1 1 1) Stream "5.0.0" slot!(pending::xpending),
         "List the entries that were delivered but not acknowledged",
@@ -117,7 +112,6 @@ pub(super) const ROWS: &[Row] = commands! {
 };
 
 const XGROUP: &[Row] = commands! {
-    requires COLLECTIONS;
     "xgroup|create" -5 [WRITE DENYOOM] (2 2 1) Stream "5.0.0" slot!(groups::create),
         "Create a consumer group",
         key_flags: &["RW insert"], event: Event::Edit("xgroup-create");
@@ -138,7 +132,6 @@ const XGROUP: &[Row] = commands! {
 };
 
 const XINFO: &[Row] = commands! {
-    requires COLLECTIONS;
     "xinfo|consumers" 4 [READONLY] (2 2 1) Stream "5.0.0" slot!(info::consumers),
         "List the consumers of a group",
         tips: &[tip::NONDETERMINISTIC];

@@ -2,10 +2,6 @@
 //! route by them. The rows for collections, streams and bits are `ROWS` beside their handlers.
 
 use piccolo_resp::{Args, Reply};
-use piccolo_schema::features::{
-    COLLECTIONS, EXTENDED_COMMANDS, FIELD_EXPIRY, FUNCTIONS, MESSAGING, MODULE_TYPES, RELEASE_0_6,
-    TRANSACTIONS,
-};
 use piccolo_store::keyspace::Keyspace;
 
 use super::acl::{self, AclCommand};
@@ -15,7 +11,6 @@ use super::call::slot;
 use super::collections::{field_expiry, hashes, lists, sets, sorted_sets};
 use super::combine::{self, gathering};
 use super::cross_slot::{self, CrossSlotPlan};
-use super::databases::SCRIPT_FEATURES;
 use super::events::Event;
 use super::executor::Executor::{self, Across, Container, Script, Session, Slot, Split, Sweep};
 use super::function::{self, stored::compare_and_swap};
@@ -37,7 +32,7 @@ use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::strings::{increx, lcs, msetex};
 use super::{
     bits, bloom, containers, dump, expiry, geo, help, hyperloglog, json, migrate, multi_key,
-    native, object, options, rename, streams, strings, swap, sweep, transaction,
+    native, object, rename, streams, strings, swap, sweep, transaction,
 };
 
 /// The rows of each data type are defined next to its handlers.
@@ -99,24 +94,20 @@ impl Command {
         self.row().executor
     }
 
-    /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
+    /// The [feature bits](piccolo_schema::features) that all members need for the command.
     pub fn requires(&self) -> u64 {
         self.row().requires
     }
 
-    /// Like [`Self::requires`], with the feature bits of the options in `args`.
-    #[cold]
-    pub fn requires_with(&self, args: &Args<'_>) -> u64 {
-        self.requires() | if (self.row().has_extended_option)(args) { EXTENDED_COMMANDS } else { 0 }
+    /// Whether the command is refused while members lack the feature bits `lacking`.
+    #[inline]
+    pub fn needs_upgrade(&self, lacking: u64) -> bool {
+        lacking != 0 && lacking & self.requires() != 0
     }
 
-    /// Whether the command is refused while members lack the feature bits `lacking`. The commands
-    /// of the other features check for themselves, and have errors of their own.
-    #[inline]
-    pub fn needs_upgrade(&self, args: &Args<'_>, lacking: u64) -> bool {
-        let lacking =
-            lacking & (EXTENDED_COMMANDS | FIELD_EXPIRY | FUNCTIONS | MODULE_TYPES | RELEASE_0_6);
-        lacking != 0 && lacking & self.requires_with(args) != 0
+    /// Whether this is HEXPIRE or a related command.
+    pub fn uses_field_expiry(&self) -> bool {
+        field_expiry::ROWS.iter().any(|row| row.command.name == self.name)
     }
 
     /// What the client's shard does for a command of Pub/Sub or client tracking, or for
@@ -210,7 +201,6 @@ const BASIC: &[Row] = commands! {
         "Set the string value of a key",
         key_flags: &["RW access update variable_flags"],
         event: Event::SetWithOptions,
-        has_extended_option: |args| options::has_digest_condition(args, 3),
         note: "With all options of Redis 8.8.",
         order: Order::SET;
     "setnx" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::setnx),
@@ -260,7 +250,7 @@ const BASIC: &[Row] = commands! {
         "Increment the float value of a key by the given amount";
     "increx" -2 [WRITE DENYOOM FAST] (1 1 1) String "8.8.0" slot!(increx::increx),
         "Increment the value of a key within bounds, and set its expiration",
-        requires: EXTENDED_COMMANDS, event: Event::NewKey;
+        event: Event::NewKey;
     "mget" -2 [READONLY FAST] (1 -1 1) String "1.0.0" Split(multi_key::mget, Values),
         "Get the values of all the given keys";
     "mset" -3 [WRITE DENYOOM] (1 -1 2) String "1.0.1" Split(multi_key::mset, Ok),
@@ -273,20 +263,18 @@ const BASIC: &[Row] = commands! {
         order: Order::ACQUIRE;
     "msetex" -4 [WRITE DENYOOM MOVABLEKEYS] (COUNTED_PAIRS) String "8.4.0" slot!(msetex::msetex),
         "Set multiple keys with one expiration, optionally only if all or none of them exist",
-        requires: EXTENDED_COMMANDS, key_flags: &["OW update"], event: Event::SetMany,
+        key_flags: &["OW update"], event: Event::SetMany,
         cross_slot: Some(CrossSlotPlan::SetMany),
         order: Order::ACQUIRE_IF_NX;
     "delex" -2 [WRITE FAST ONLY_DELETES] (1 1 1) String "8.4.0" slot!(strings::delex),
         "Delete a key if its value equals, or differs from, the given value",
         key_flags: &["RW delete variable_flags"],
-        has_extended_option: |args| options::has_digest_condition(args, 2),
         order: Order::DELETION;
     "digest" 2 [READONLY FAST MAY_TAKE_LONG] (1 1 1) String "8.4.0" slot!(strings::digest),
-        "Get the XXH3 hash of a value, for IFDEQ and IFDNE",
-        requires: EXTENDED_COMMANDS;
+        "Get the XXH3 hash of a value, for IFDEQ and IFDNE";
     "lcs" -3 [READONLY MAY_TAKE_LONG] (1 2 1) String "7.0.0" slot!(lcs::lcs),
         "Find the longest common subsequence of two strings",
-        requires: EXTENDED_COMMANDS, cross_slot: Some(CrossSlotPlan::ReadCopies),
+        cross_slot: Some(CrossSlotPlan::ReadCopies),
         note: "The lengths of the strings are [limited](limits.md).";
     "delifeq" 3 [WRITE FAST ONLY_DELETES] (1 1 1) String "9.0.0" slot!(strings::delifeq),
         "Delete a key if its value equals the given value",
@@ -397,24 +385,19 @@ const BASIC: &[Row] = commands! {
     "swapdb" 3 [WRITE FAST DANGEROUS MAY_TAKE_LONG SWAPS_DATABASES] (0 0 0) Server "4.0.0"
         Across(swap::swapdb),
         "Swap the keys of two databases",
-        requires: RELEASE_0_6,
         event: Event::ByHandler,
         order: Order::BARRIER,
         note: "Only for [databases that share a slot](../applications/databases.md#swapdb).",
         categories: "@keyspace @write @fast @dangerous";
     "eval" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "2.6.0" Script(Text),
         "Run a Lua script",
-        requires: SCRIPT_FEATURES,
         note: "See [scripts](../applications/scripts.md).";
     "eval_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" Script(Text),
-        "Run a read-only Lua script",
-        requires: SCRIPT_FEATURES;
+        "Run a read-only Lua script";
     "evalsha" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "2.6.0" Script(Name),
-        "Run a Lua script by its SHA-1",
-        requires: SCRIPT_FEATURES;
+        "Run a Lua script by its SHA-1";
     "evalsha_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" Script(Name),
-        "Run a read-only Lua script by its SHA-1",
-        requires: SCRIPT_FEATURES;
+        "Run a read-only Lua script by its SHA-1";
     "script" -2 [] (0 0 0) Scripting "2.6.0" Container,
         "A container for commands about Lua scripts",
         subcommands: containers::SCRIPT, help: help::SCRIPT;
@@ -555,71 +538,56 @@ const INTERNAL_ROWS: &[Row] = commands! {
         "Select the database for the following commands of a transaction";
     "gather.get" -4 [READONLY MAY_TAKE_LONG] (3 -1 1) Internal "0.2.0" slot!(gathering::get),
         "Sets and sorted sets, packed for another slot",
-        requires: COLLECTIONS,
         at_follower: AtFollower::Keys;
     "gather.read" -4 [READONLY MAY_TAKE_LONG] (0 0 0) Internal "0.2.0"
         slot!(gathering::run_with_gathered_sources, false),
         "Combine operands from other slots with local keys, and return the result",
-        requires: COLLECTIONS,
         at_follower: AtFollower::AnyArgument;
     "gather.store" -4 [WRITE DENYOOM MAY_TAKE_LONG] (0 0 0) Internal "0.2.0"
         slot!(gathering::run_with_gathered_sources, true),
-        "Combine operands from other slots with local keys, and store the result",
-        requires: COLLECTIONS;
+        "Combine operands from other slots with local keys, and store the result";
     "gather.put" 3 [WRITE DENYOOM MAY_TAKE_LONG] (1 1 1) Internal "0.2.0" slot!(gathering::put),
         "Store a result computed in another slot",
-        requires: COLLECTIONS, event: Event::ByHandler;
+        event: Event::ByHandler;
     "blocked.take" -7 [WRITE] (0 0 0) Internal "0.3.0" Slot(needs_shard),
-        "One attempt of a blocking command that changes keys",
-        requires: MESSAGING;
+        "One attempt of a blocking command that changes keys";
     "blocked.read" -7 [READONLY] (0 0 0) Internal "0.3.0" Slot(needs_shard),
-        "One attempt of XREAD",
-        requires: MESSAGING;
+        "One attempt of XREAD";
     "blocked.return" 5 [WRITE] (0 0 0) Internal "0.3.0" slot!(take::return_elements),
-        "Put back the elements that were popped for a client that has gone",
-        requires: MESSAGING;
+        "Put back the elements that were popped for a client that has gone";
     "blocked.forget" 3 [WRITE] (0 0 0) Internal "0.3.0" Slot(take::forget_answer),
-        "Free the answer in a receipt",
-        requires: MESSAGING;
+        "Free the answer in a receipt";
     "value.get" -2 [READONLY MAY_TAKE_LONG] (1 -1 1) Internal "0.3.0" Slot(cross_slot::get_values),
         "Whole values, for another slot",
-        requires: TRANSACTIONS, keymiss: false;
+        keymiss: false;
     "value.put" 4 [WRITE DENYOOM] (1 1 1) Internal "0.3.0" Slot(cross_slot::put_value),
         "Store a value that was copied or computed",
-        requires: TRANSACTIONS, event: Event::ByHandler;
+        event: Event::ByHandler;
     "value.move" 4 [WRITE] (1 1 1) Internal "0.3.0" Slot(cross_slot::put_value),
         "Store or delete a value that is renamed",
-        requires: TRANSACTIONS, event: Event::ByHandler;
+        event: Event::ByHandler;
     "value.notify" -3 [READONLY] (1 -1 2) Internal "0.3.0" Slot(cross_slot::report_events),
         "Report the events of commands that ran on copies",
-        requires: TRANSACTIONS, keymiss: false;
+        keymiss: false;
     "txn.step" -3 [READONLY] (0 0 0) Internal "0.3.0" Slot(needs_shard),
-        "A step of a transaction that is never refused for a disk fault",
-        requires: TRANSACTIONS;
+        "A step of a transaction that is never refused for a disk fault";
     "txn.write" -3 [WRITE] (0 0 0) Internal "0.3.0" Slot(needs_shard),
-        "A step of a transaction that adds data",
-        requires: TRANSACTIONS;
+        "A step of a transaction that adds data";
     "directory.add" -5 [WRITE] (0 0 0) Internal "0.3.0" slot!(directory::add),
-        "Register a shard's subscriptions",
-        requires: MESSAGING;
+        "Register a shard's subscriptions";
     "directory.remove" -5 [WRITE] (0 0 0) Internal "0.3.0" slot!(directory::remove),
-        "Remove a shard's subscriptions",
-        requires: MESSAGING;
+        "Remove a shard's subscriptions";
     "directory.find" -3 [READONLY] (0 0 0) Internal "0.3.0" slot!(directory::find),
-        "The shards that have subscribers for channels",
-        requires: MESSAGING;
+        "The shards that have subscribers for channels";
     "library.store" -4 [WRITE DENYOOM] (0 0 0) Internal "0.3.0" Slot(compare_and_swap),
-        "Change the function libraries, if they have a certain version",
-        requires: FUNCTIONS;
+        "Change the function libraries, if they have a certain version";
     "library.delete" -4 [WRITE ONLY_DELETES] (0 0 0) Internal "0.3.0" Slot(compare_and_swap),
-        "Delete function libraries, if they have a certain version",
-        requires: FUNCTIONS;
+        "Delete function libraries, if they have a certain version";
     "migrate.read" -3 [READONLY MAY_TAKE_LONG] (1 1 1) Internal "0.3.0" slot!(migrate::read),
-        "Serialize a key, with its version and expiry",
-        requires: EXTENDED_COMMANDS;
+        "Serialize a key, with its version and expiry";
     "migrate.delete" 3 [WRITE ONLY_DELETES] (1 1 1) Internal "0.3.0" slot!(migrate::delete),
         "Delete a key if it has this version",
-        requires: EXTENDED_COMMANDS, event: Event::ByHandler;
+        event: Event::ByHandler;
     "n.get" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(native::get),
         "An entry, with or without its value",
         native_op: "get",

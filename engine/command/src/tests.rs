@@ -479,8 +479,7 @@ fn expectation(slot: &mut Slot) -> String {
     format!("EXPECT k {}", slot.run("VERSION k")[1..].parse::<i64>().unwrap().cast_unsigned())
 }
 
-/// Another leader may have created and deleted the key. An older version returns the token 0 for
-/// it.
+/// Another leader may have created and deleted the key.
 #[test]
 fn after_a_failover_an_absent_key_counts_as_modified_and_an_existing_key_does_not() {
     let mut slot = slot();

@@ -78,7 +78,6 @@ pub use turn::busy::BusyResponder;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use piccolo_schema::features::MESSAGING;
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::locator::Locator;
 use piccolo_schema::slot_message::Route;
@@ -472,7 +471,6 @@ impl Shard {
         env.peers.sync_with_members(&mut env.context);
         slots.rebind_new_instances(env, &before);
         slots.update_rename_support(&env.context);
-        slots.scripts.published.is_refused = !env.context.members.supports(MESSAGING);
         slots.marker_writer.on_members_changed(&env.context);
         slots.update_safeguards(&env.context);
         if slots.read_permits.are_in_use() {

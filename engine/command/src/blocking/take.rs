@@ -41,7 +41,7 @@ const STORED_ANSWER_BYTES_MAX: usize = 16 << 20;
 const PART_BYTES_MAX: usize = VALUE_BYTES_MAX - size_of::<u64>();
 
 /// The error that a receipt holds in place of an answer that is too long. It is not `UNKNOWN`,
-/// after which a take is repeated. A leader of release 0.3.0 also answers it instead of the parts.
+/// after which a take is repeated.
 const ANSWER_NOT_STORED: &[u8] = b"-ERR the command was executed, but its reply of more than 16 \
     MiB was lost when the slot's leader changed\r\n";
 

@@ -92,11 +92,6 @@ pub(super) fn scan(
     format.write(found.iter().copied(), call.reply)
 }
 
-/// Whether a scan of this type has NOVALUES or NOSCORES.
-pub(super) fn scans_only_names(args: &Args<'_>, kind: Kind) -> bool {
-    parse_scan_options(args, kind).is_ok_and(|(.., only_names)| only_names)
-}
-
 /// Returns the MATCH pattern and the COUNT of a collection scan, `*` and 10 by default, and whether
 /// it omits values or scores.
 fn parse_scan_options<'a>(

@@ -3,7 +3,6 @@
 mod arguments;
 
 use piccolo_resp::Reply;
-use piccolo_schema::features::FIELD_EXPIRY;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::Editor;
 use piccolo_store::collection::Kind::Hash;
@@ -19,7 +18,6 @@ use crate::row::{Row, commands};
 use arguments::{Fields, Options, parse_time};
 
 pub(crate) const ROWS: &[Row] = commands! {
-    requires FIELD_EXPIRY;
     "hexpire" -6 [WRITE FAST] (1 1 1) Hash "7.4.0"
         slot!(hexpire, ExpiryUnit::Seconds, "hexpire"),
         "Set the time to live of fields in seconds",

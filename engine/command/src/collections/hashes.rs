@@ -1,11 +1,10 @@
 //! The hash commands.
 
 use piccolo_resp::number::parse_i64;
-use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::Hash;
 use smallvec::SmallVec;
 
-use super::common::{contains, get_all, len, remove, scan, scans_only_names};
+use super::common::{contains, get_all, len, remove, scan};
 use super::random::random_elements;
 use super::reply_format::{ReplyFormat, write_values};
 use crate::bad_argument::{BadArgument, parse_integer};
@@ -17,7 +16,6 @@ use crate::plain_read::AtFollower;
 use crate::row::{Row, commands, tip};
 
 pub(crate) const ROWS: &[Row] = commands! {
-    requires COLLECTIONS;
     "hset" -4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hset),
         "Set fields of a hash",
         key_flags: &["RW update"], order: Order::HSET;
@@ -65,7 +63,6 @@ pub(crate) const ROWS: &[Row] = commands! {
         note: "The count must be at least -1000000.";
     "hscan" -3 [READONLY] (1 1 1) Hash "2.8.0" slot!(scan, Hash, ReplyFormat::FIELDS_FLAT),
         "Iterate over the fields of a hash",
-        has_extended_option: |args| scans_only_names(args, Hash),
         tips: &[tip::NONDETERMINISTIC];
 };
 

@@ -1,7 +1,6 @@
 //! The list commands.
 
 use piccolo_resp::Args;
-use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::List;
 use piccolo_store::collection::{Collection, Editor, Element};
 
@@ -21,7 +20,6 @@ use crate::order::Order;
 use crate::row::{Row, commands};
 
 pub(crate) const ROWS: &[Row] = commands! {
-    requires COLLECTIONS;
     "lpush" -3 [WRITE DENYOOM FAST] (1 1 1) List "1.0.0" slot!(push, Head),
         "Prepend elements to a list",
         key_flags: &["RW insert"], order: Order::PUSH;

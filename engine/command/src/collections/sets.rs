@@ -1,7 +1,6 @@
 //! The set commands.
 
 use piccolo_resp::number::parse_i64;
-use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::Set;
 
 use super::common::{contains, len, remove, scan};
@@ -19,7 +18,6 @@ use crate::row::{Row, commands, tip};
 pub(crate) const INTSET_ENTRIES_MAX: usize = 512;
 
 pub(crate) const ROWS: &[Row] = commands! {
-    requires COLLECTIONS;
     "sadd" -3 [WRITE DENYOOM FAST] (1 1 1) Set "1.0.0" slot!(sadd),
         "Add members to a set",
         key_flags: &["RW insert"], order: Order::PUSH;

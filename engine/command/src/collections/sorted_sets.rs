@@ -1,9 +1,8 @@
 //! The sorted set commands. Members are ordered by score, then lexicographically.
 
-use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::SortedSet;
 
-use super::common::{self, len, remove, scan, scans_only_names};
+use super::common::{self, len, remove, scan};
 use super::random::random_elements;
 use super::reply_format::ReplyFormat;
 use super::zadd::{zadd, zadd_event_name, zincrby};
@@ -19,7 +18,6 @@ use crate::order::Order;
 use crate::row::{Row, commands, tip};
 
 pub(crate) const ROWS: &[Row] = commands! {
-    requires COLLECTIONS;
     "zadd" -4 [WRITE DENYOOM FAST] (1 1 1) SortedSet "1.2.0" slot!(zadd),
         "Add members to a sorted set, or change their scores",
         key_flags: &["RW update"], event: Event::EditNamedBy(zadd_event_name), order: Order::ZADD;
@@ -78,7 +76,6 @@ pub(crate) const ROWS: &[Row] = commands! {
     "zscan" -3 [READONLY] (1 1 1) SortedSet "2.8.0"
         slot!(scan, SortedSet, ReplyFormat::SCORED_AS_TEXT),
         "Iterate over the members of a sorted set",
-        has_extended_option: |args| scans_only_names(args, SortedSet),
         tips: &[tip::NONDETERMINISTIC];
 };
 

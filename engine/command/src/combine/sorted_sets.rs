@@ -82,12 +82,6 @@ pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>
     operands.store(operands.args.get(1), result, reply)
 }
 
-/// Whether a command with `numkeys` at `index` has the option AGGREGATE COUNT.
-pub(super) fn aggregates_count(args: &Args<'_>, index: usize) -> bool {
-    keys_after_count(args, index)
-        .is_some_and(|keys| args.iter().skip(keys.end).any(|word| is_keyword(word, "count")))
-}
-
 /// The argument indices of the keys that follow `numkeys` at `index`.
 fn parse_numkeys_range(args: &Args<'_>, index: usize) -> Result<Range<usize>, BadArgument> {
     if parse_integer(args.get(index))? < 1 {

@@ -1,7 +1,5 @@
 //! The rows of FCALL and FUNCTION.
 
-use piccolo_schema::features::FUNCTIONS;
-
 use crate::executor::Executor::{Container, Function, FunctionCall, ScriptShow, Session};
 use crate::row::{Row, commands, tip};
 use crate::spec::Command;
@@ -13,18 +11,15 @@ const CHANGE_TIPS: &[&str] = &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED];
 pub(crate) const ROWS: &[Row] = commands! {
     "fcall" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "7.0.0" FunctionCall,
         "Call a function",
-        requires: FUNCTIONS,
         note: "See [functions](../applications/scripts.md#functions).";
     "fcall_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" FunctionCall,
-        "Call a read-only function",
-        requires: FUNCTIONS;
+        "Call a read-only function";
     "function" -2 [] (0 0 0) Scripting "7.0.0" Container,
         "A container for commands about function libraries",
         subcommands: FUNCTION, help: HELP;
 };
 
 const FUNCTION: &[Row] = commands! {
-    requires FUNCTIONS;
     "function|delete" 3 [WRITE NOSCRIPT] (0 0 0) Scripting "7.0.0" Function(Delete),
         "Delete a library",
         tips: CHANGE_TIPS,

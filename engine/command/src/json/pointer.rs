@@ -7,7 +7,6 @@ mod failure;
 mod options;
 
 use piccolo_json::{Edits, Patch, Pointer, Text, merge, merge_into_nothing};
-use piccolo_schema::features::MODULE_TYPES;
 use piccolo_store::collection::CollectionType;
 
 use self::failure::Failure;
@@ -26,7 +25,6 @@ pub(crate) const ONLY_DOCUMENT_OPTION: &str = "ifjson";
 const NOTE: &str = "Not in Redis: for [REST](../applications/rest.md#commands-with-pointers).";
 
 pub(crate) const ROWS: &[Row] = commands! {
-    requires MODULE_TYPES;
     "piccolo.json.del" -3 [WRITE NOSCRIPT NO_MULTI] (1 1 1) Json "0.5.0" slot!(run, delete),
         "Delete the value at a JSON Pointer",
         key_flags: &["RW delete"], event: Event::NewKey, order: Order::DELETION, note: NOTE;

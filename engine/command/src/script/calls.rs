@@ -28,7 +28,7 @@ use crate::run::READ_ONLY_SETTING_ERROR;
 use crate::script::gauges::{ScriptGauges, ScriptKind};
 use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
 use crate::time::TimeSource;
-use crate::{MEMBER_TOO_OLD_ERROR, SizeError, databases, docs, help, lookup, missing};
+use crate::{SizeError, databases, docs, help, lookup, missing};
 
 /// Bytes of each buffer that stay allocated between scripts.
 pub(super) const BUFFER_BYTES_KEPT: usize = 64 << 10;
@@ -354,9 +354,6 @@ impl ScriptRun<'_, '_> {
     ) -> Result<(), &'static str> {
         match command.messaging() {
             Some(MessagingCommand::Publish(_)) if self.limits.only_reads => Err(READ_ONLY_ERROR),
-            Some(_) if self.published.is_refused && !command.flags.contains(Flags::NOSCRIPT) => {
-                Err(MEMBER_TOO_OLD_ERROR)
-            }
             Some(MessagingCommand::Publish(kind)) => {
                 let count = self.receiver_count(kind, args);
                 self.published.publish(kind, args, None, count, reply);

@@ -46,11 +46,6 @@ impl<'a> AddOptions<'a> {
     }
 }
 
-pub(super) fn xadd_has_extended_option(args: &Args<'_>) -> bool {
-    AddOptions::parse(args)
-        .is_ok_and(|(it, _)| it.idempotent_id.is_some() || it.trim.policy.is_some())
-}
-
 /// `key [NOMKSTREAM] [idempotent id] [trimming] id field value [field value ...]`
 pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let args = call.args;

@@ -151,10 +151,6 @@ fn remove_references_to_oldest(stream: &mut StreamEditor<'_, '_>, count: usize) 
     });
 }
 
-pub(super) fn xtrim_has_extended_option(args: &Args<'_>) -> bool {
-    args.iter().skip(2).any(|word| ReferencePolicy::parse(word).is_some())
-}
-
 fn parse_non_negative(word: &[u8], option: &'static str) -> Result<usize, BadArgument> {
     usize::try_from(parse_integer(word)?).map_err(|_| BadStreamArgument::Negative(option).into())
 }

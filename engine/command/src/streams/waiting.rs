@@ -89,17 +89,6 @@ pub(crate) fn parse_blocking(args: &Args<'_>, in_group: bool) -> Option<Blocking
     Some(read)
 }
 
-/// Whether an XREADGROUP has the option CLAIM.
-pub(super) fn has_claim(args: &Args<'_>) -> bool {
-    parse_blocking(args, true).is_some_and(|it| it.awaited == Awaited::GroupOrIdleEntries)
-}
-
-/// Whether an XREAD has the id `+`.
-pub(super) fn reads_last_entry(args: &Args<'_>) -> bool {
-    let keys = Movable::Streams.key_indices(args);
-    keys.is_some_and(|keys| args.iter().skip(keys.end).any(|id| id == b"+"))
-}
-
 /// Whether XREAD would return entries after `id`.
 pub(crate) fn has_entries_after(stream: Collection<'_>, id: &[u8]) -> bool {
     let after = if id == b"+" { Ok(Id::ZERO) } else { Id::parse(id) };

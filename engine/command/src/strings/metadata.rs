@@ -3,7 +3,6 @@
 //! The native protocol stores any bytes as metadata, and a copy must take whatever its source has.
 //! So only the length is checked here, and the REST gateway checks what it sends as a header.
 
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::limits::META_BYTES_MAX;
 
 use crate::arguments::is_keyword;
@@ -17,7 +16,6 @@ use crate::row::{Row, commands};
 const NOTE: &str = "Not in Redis: see [metadata](../applications/rest.md#metadata-over-resp).";
 
 pub(crate) const ROWS: &[Row] = commands! {
-    requires RELEASE_0_6;
     "piccolo.getmeta" 2 [READONLY FAST] (1 1 1) String "0.6.0" slot!(get),
         "Get the content type and encoding of a string",
         note: NOTE;
@@ -65,7 +63,7 @@ fn set(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::fixture::{slot, with_args};
+    use crate::tests::fixture::slot;
 
     #[test]
     fn only_a_string_that_was_given_metadata_has_any() {
@@ -116,14 +114,5 @@ mod tests {
             ("GET k", "$3 old"),
             ("PICCOLO.GETMETA k", &format!("$255 {longest}")),
         ]);
-    }
-
-    #[test]
-    fn both_commands_need_every_member_on_release_0_6() {
-        for line in ["PICCOLO.GETMETA k\n", "PICCOLO.SETWITHMETA k v a/b\n"] {
-            with_args(line.as_bytes(), |args| {
-                assert!(crate::resolve(args).unwrap().needs_upgrade(args, RELEASE_0_6), "{line}");
-            });
-        }
     }
 }

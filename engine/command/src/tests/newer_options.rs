@@ -1,35 +1,8 @@
-//! What a comparison with Redis cannot show of the newer options: time, limits and feature bits.
+//! What a comparison with Redis cannot show of the newer options: time and limits.
 
-use piccolo_schema::features::EXTENDED_COMMANDS;
 use piccolo_store::collection::testing::steps_of;
 
-use super::fixture::{Slot, slot, with_args};
-
-#[test]
-fn exactly_the_newer_options_need_an_upgrade() {
-    for (newer, older) in [
-        ("SET k v EX 1 IFDEQ d", "SET ifdeq ifdeq IFEQ ifdeq"),
-        ("DELEX k IFDNE d", "DELEX k IFNE ifdne"),
-        ("BITOP ONE d a", "BITOP OR one diff"),
-        ("BITCOUNT k 1", "BITCOUNT k 1 2"),
-        ("ZUNION 1 a AGGREGATE COUNT", "ZUNION 2 aggregate count"),
-        ("ZINTER 1 a AGGREGATE COUNT", "ZINTER 1 a AGGREGATE MAX"),
-        ("ZUNIONSTORE d 1 a AGGREGATE COUNT", "ZUNIONSTORE count 1 count"),
-        ("ZINTERSTORE d 1 a AGGREGATE COUNT", "ZINTERSTORE d 1 a"),
-        ("XREAD STREAMS a b 0 +", "XREAD STREAMS + 0"),
-        ("XREADGROUP GROUP g c CLAIM 1 STREAMS a >", "XREADGROUP GROUP claim 1 STREAMS a >"),
-        ("XADD s MAXLEN 1 KEEPREF * f v", "XADD s MAXLEN 1 * acked 1"),
-        ("XADD s IDMPAUTO p * f v", "XADD s 1 idmpauto p"),
-        ("XTRIM s MAXLEN 1 ACKED", "XTRIM acked MAXLEN 1"),
-    ] {
-        let needs_upgrade = |line| {
-            with_args(format!("{line}\n").as_bytes(), |args| {
-                crate::resolve(args).unwrap().needs_upgrade(args, EXTENDED_COMMANDS)
-            })
-        };
-        assert_eq!([newer, older].map(needs_upgrade), [true, false], "{newer}");
-    }
-}
+use super::fixture::{Slot, slot};
 
 #[test]
 fn lcs_is_limited_by_the_product_of_the_lengths() {

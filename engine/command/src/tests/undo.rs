@@ -146,15 +146,11 @@ impl Group {
             Keyspace::new(&mut self.leader, HASHER, self.now, version, Some(&mut changes));
         keyspace.select(self.database);
         let (argument_spans, scripts) = (&mut Vec::new(), &mut self.scripts);
-        Execution {
-            slot,
-            body,
-            oom_error: None,
-            cluster_supports_databases: true,
-            argument_spans,
-            scripts,
-        }
-        .run(kind, &mut keyspace, &mut Reply::new(&mut reply, false));
+        Execution { slot, body, oom_error: None, argument_spans, scripts }.run(
+            kind,
+            &mut keyspace,
+            &mut Reply::new(&mut reply, false),
+        );
         let is_dirty = keyspace.dirty();
         assert!(is_dirty || keyspace.take_cleared().is_empty() && changes.records.is_empty());
         self.scripts.end_execution(&mut self.now);

@@ -2,7 +2,6 @@
 //! of the others. A lost message needs no handling, because the next request repeats it.
 
 use piccolo_command::pubsub::directory::ShardAddress;
-use piccolo_schema::features::ACTIVITY_REPORTS;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -17,11 +16,9 @@ pub(crate) fn tick(slots: &mut Slots, env: &mut ShardEnv) {
     if *index != 0 {
         return;
     }
-    if members.supports(ACTIVITY_REPORTS) {
-        activity.announce_conflicts(now.moment, shared, members.peers.iter().map(|it| it.id));
-    }
+    activity.announce_conflicts(now.moment, shared, members.peers.iter().map(|it| it.id));
     let mut messages = activity.take_requested_reports(shared);
-    if members.supports(ACTIVITY_REPORTS) && activity.take_demand(now.moment, shared) {
+    if activity.take_demand(now.moment, shared) {
         messages.extend(members.peers.iter().map(|peer| (peer.id, Direct::ActivityQuery.encode())));
     }
     for (node, body) in messages {

@@ -6,7 +6,7 @@ pub(crate) mod select;
 
 use std::ops::ControlFlow;
 
-use piccolo_command::databases::{self, CROSS_SLOT_ERROR, SCRIPT_FEATURES};
+use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::number::OTHER;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Merge, Pipelining, Place, Sweep};
@@ -250,13 +250,7 @@ impl Clients {
             session.pause_until_answered();
             return Break(DispatchResult::MustWait);
         }
-        if !env.context.members.supports(SCRIPT_FEATURES)
-            && databases::needs_databases_feature(command, &call.args)
-        {
-            let error = ClusterError::OldMember.to_string();
-            return Break(self.connections.refuse(connection_id, &error));
-        }
-        if command.needs_upgrade(&call.args, env.context.members.lacking(SUPPORTED)) {
+        if command.needs_upgrade(env.context.members.lacking(SUPPORTED)) {
             let error = ClusterError::MemberLacksFeature.to_string();
             return Break(self.connections.refuse(connection_id, &error));
         }
@@ -344,7 +338,7 @@ impl Clients {
         database: Database,
     ) -> DispatchResult {
         let session = self.connections.session(call.connection_id);
-        let Some(body) = session.and_then(|it| restricted_command(&env.context, it, call)) else {
+        let Some(body) = session.and_then(|it| restricted_command(it, call)) else {
             return self.route(slots, env, call, listener_kind, database);
         };
         let routed = with_args(&body, |args| {

@@ -23,7 +23,7 @@ pub(crate) fn listed_node(context: &Context, slot: Slot, leader: NodeId) -> Node
 }
 
 /// The node whose cluster port includes a slot of `leader` in KEYS, FLUSHALL and the like. All
-/// nodes must agree on it, and release 0.5.0 includes the slots that it leads.
+/// nodes must agree on it.
 pub(crate) fn sweeping_node(context: &Context, slot: Slot, leader: NodeId) -> NodeId {
     let listing = context.conditions.slot_listing.as_ref().filter(|it| it.ring.is_some());
     listing.map_or(leader, |it| it.node_of(slot, leader))

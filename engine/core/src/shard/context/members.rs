@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 
 use piccolo_command::Command;
 use piccolo_gossip::State;
-use piccolo_resp::Args;
 use piccolo_ring::group::{is_placeholder, placeholder_for};
 use piccolo_ring::placement::Placement;
 use piccolo_schema::features::SUPPORTED;
@@ -131,10 +130,10 @@ impl Members {
         lacking & !if self.features == 0 { SUPPORTED } else { SUPPORTED & Release::OLDEST.features }
     }
 
-    /// The features that `command` requires with these arguments, and that some member lacks.
+    /// The features that `command` requires, and that some member lacks.
     #[inline]
-    pub(crate) fn lacking_for(&self, command: &Command, args: &Args<'_>) -> u64 {
-        if self.supports(SUPPORTED) { 0 } else { self.lacking(command.requires_with(args)) }
+    pub(crate) fn lacking_for(&self, command: &Command) -> u64 {
+        if self.supports(SUPPORTED) { 0 } else { self.lacking(command.requires()) }
     }
 
     /// Whether another node is above its memory limit now, and not just still listed in `full`.

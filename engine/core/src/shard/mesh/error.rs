@@ -2,8 +2,7 @@
 //! UNKNOWN, which has no equivalent in Redis.
 
 use piccolo_command::REQUEST_TOO_LONG_PREFIX;
-use piccolo_command::databases::SCRIPT_FEATURES;
-use piccolo_schema::features::{COLLECTIONS, has};
+use piccolo_schema::features::has;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::BODY_BYTES_MAX;
 
@@ -70,13 +69,7 @@ pub(crate) enum ClusterError {
     /// The node that has sent a blocking pop has stopped, and might never deliver the elements.
     #[error("CLUSTERDOWN this node is stopping. Nothing was changed; connect to another node.")]
     NodeStopped,
-    /// A member with an older version lacks databases and scripts, and would misread the command.
-    #[error("{}", piccolo_command::databases::UPGRADE_NEEDED_ERROR)]
-    OldMember,
-    /// A member with an older version does not support collections.
-    #[error("{}", piccolo_store::collection::CollectionError::OldMember)]
-    MemberLacksCollections,
-    /// A member with an older version lacks another feature that the command requires.
+    /// A member lacks a feature that the command requires.
     #[error("{}", piccolo_command::MEMBER_TOO_OLD_ERROR)]
     MemberLacksFeature,
     /// A request of this many bytes does not fit into a frame.
@@ -95,18 +88,6 @@ pub(crate) enum ClusterError {
 }
 
 impl ClusterError {
-    /// The error for commands that require the feature bits `lacking`; `None` if there are none.
-    /// [`SCRIPT_FEATURES`] do not count, since they are checked before a command is dispatched.
-    pub(crate) fn for_missing_features(lacking: u64) -> Option<Self> {
-        if has(SCRIPT_FEATURES, lacking) {
-            None
-        } else if has(SCRIPT_FEATURES | COLLECTIONS, lacking) {
-            Some(Self::MemberLacksCollections)
-        } else {
-            Some(Self::MemberLacksFeature)
-        }
-    }
-
     /// The error encoded in RESP, like every answer.
     #[cold]
     pub(crate) fn reply(self) -> Vec<u8> {
@@ -126,9 +107,7 @@ impl From<ClusterError> for Failure {
             | E::NoSecondVoter(_)
             | E::NodeStopped => Cause::Refused(Reason::Unreachable),
             E::Busy | E::Locked(_) => Cause::Refused(Reason::Busy),
-            E::OldMember | E::MemberLacksCollections | E::MemberLacksFeature => {
-                Cause::Refused(Reason::OldMember)
-            }
+            E::MemberLacksFeature => Cause::Refused(Reason::OldMember),
             E::RequestTooLong(_) => Cause::Refused(Reason::TooLong),
             E::ReplyTooLong(_) => Cause::Command,
         };
@@ -146,26 +125,12 @@ mod tests {
     use crate::stats::calls::CallResult;
 
     #[test]
-    fn any_feature_that_a_command_may_require_has_an_error() {
-        let error = ClusterError::for_missing_features;
-        assert_eq!((error(0), error(SCRIPT_FEATURES)), (None, None));
-        assert_eq!(
-            error(COLLECTIONS | SCRIPT_FEATURES),
-            Some(ClusterError::MemberLacksCollections)
-        );
-        for future in [1 << 40, 1 << 40 | COLLECTIONS] {
-            assert_eq!(error(future), Some(ClusterError::MemberLacksFeature));
-        }
-    }
-
-    #[test]
     fn an_error_is_a_refusal_exactly_if_it_says_that_nothing_was_changed() {
         use ClusterError as E;
         let unserved =
             [OutcomeUnknown, WriteTimeout, ReadLost, E::NotServed(Slot::default()), E::Busy];
-        let upgrades = [E::OldMember, E::MemberLacksCollections, E::MemberLacksFeature];
         let lengths = [ReplyDropped, E::RequestTooLong(1), E::ReplyTooLong(1)];
-        for error in [&unserved[..], &upgrades, &lengths].concat() {
+        for error in [&unserved[..], &[E::MemberLacksFeature], &lengths].concat() {
             assert_eq!(Cause::decode(&error.reply()), Failure::from(error).cause, "{error}");
             let is_refusal = ReplyErrorKind::of(&error.reply()).unwrap().is_refusal();
             assert_eq!(is_refusal, error.to_string().contains("Nothing was changed"), "{error}");

@@ -56,7 +56,7 @@ impl<O: Observer> Replicas<O> {
         let full = context.may_be_full() && call.command.needs_memory() && context.is_full();
         let Context { hasher, command_settings, counters, members, .. } = context;
         let lacking = command_settings.lacking_features;
-        if full || lacking != 0 && members.lacking_for(call.command, &call.args) != 0 {
+        if full || lacking != 0 && members.lacking_for(call.command) != 0 {
             // Only the slow path can evict or refuse the command.
             return false;
         }

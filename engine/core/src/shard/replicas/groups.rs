@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_command::function::stored;
 use piccolo_gossip::State;
 use piccolo_ring::group::{Effect, Group, Lane, Presence, Step};
 use piccolo_schema::features::MODULE_TYPES;
+use piccolo_schema::features::{DATABASES, SCRIPT_TEXTS};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term};
 use piccolo_schema::slot_message::{Body, DiskInfo, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -412,7 +412,8 @@ impl<O: Observer> Replicas<O> {
         let Context { members, hasher, .. } = &env.context;
         let tables = &self.local_slots[self.slot_index(slot)].table;
         members.old.contains(&node)
-            && (!members.supports(SCRIPT_FEATURES) && tables.first_database_from(1).is_some()
+            && (!members.supports(DATABASES | SCRIPT_TEXTS)
+                && tables.first_database_from(1).is_some()
                 || tables.has_collections(hasher))
             || self.has_data_newer_than(env, slot, node)
     }

@@ -6,7 +6,6 @@ mod failed_nodes;
 mod follower_reads;
 mod long_replies;
 mod lost_writes;
-mod mixed_versions;
 mod pipeline;
 pub(super) mod requests;
 pub(crate) mod table;
@@ -16,9 +15,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use piccolo_command::Pipelining;
-use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_ring::group::Lane;
-use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::link::RequestKind;
@@ -416,18 +413,10 @@ impl ShardIo<'_> {
 
     /// Sends a request to the presumed leader of its slot, or parks it. A retry passes the `paths`
     /// of the requests in flight; on the first attempt the session has already checked the order.
-    /// Fails the request if it is too long for a link or a member is too old for it.
+    /// Fails the request if it is too long for a link.
     fn send_or_park(&mut self, id: u64, paths: Option<&mut InFlightPathsBySlot>) {
         let Self { connections, env, forwarder, slots } = self;
         let Some(request) = forwarder.requests.get(id) else { return };
-        if request.head.database != Database::FIRST
-            && !env.context.members.supports(SCRIPT_FEATURES)
-        {
-            return forwarder.fail(connections, &mut env.context, id, ClusterError::OldMember);
-        }
-        if let Some(error) = request.partial_execution_error(&env.context) {
-            return forwarder.fail(connections, &mut env.context, id, error);
-        }
         if forwarder.earlier_commands.is_refused(request.reply_to) && request.starts_command() {
             let error = ClusterError::NotServed(request.head.slot);
             return forwarder.fail(connections, &mut env.context, id, error);
@@ -511,7 +500,7 @@ impl ShardIo<'_> {
             Answer::Reply(reply) => {
                 let Some(request) = forwarder.requests.remove(id) else { return };
                 if is_error(reply) {
-                    let failure = request.failure_in(&env.context, reply);
+                    let failure = request.failure_in(reply);
                     connections.deliver_result(&mut env.context, request.reply_to, &Err(failure));
                 } else if StepAnswer::in_place_of(reply) == Some(StepAnswer::NeedsOtherSlots) {
                     on_script_left_slot(connections, slots, env, &request);

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use piccolo_command::pubsub::directory::ShardAddress;
-use piccolo_schema::features::ANNOUNCEMENTS;
 use piccolo_schema::ids::NodeId;
 
 use super::sentinel::Election;
@@ -75,7 +74,7 @@ impl Announcer {
         let peers = &env.peers;
         self.notified_nodes.retain(|node| peers.contains(*node));
         let due = peers.ids().filter(|node| !self.notified_nodes.contains(node));
-        let due = due.filter(|node| peers.is_linked(*node) && !peers.lacks(*node, ANNOUNCEMENTS));
+        let due = due.filter(|node| peers.is_linked(*node));
         for node in due.collect::<Vec<_>>() {
             let body = Direct::Announce { announcement: own.clone() }.encode();
             send_unanswered(slots, env, ShardAddress { node, shard: 0 }, &body);

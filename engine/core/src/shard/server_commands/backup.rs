@@ -3,12 +3,10 @@
 use std::collections::VecDeque;
 
 use piccolo_admin_api::settings::backed_up_names;
-use piccolo_command::MEMBER_TOO_OLD_ERROR;
 use piccolo_command::command_names::CommandNames;
 use piccolo_command::lookup::find_full;
 use piccolo_resp::Args;
 use piccolo_resp::number::parse_u64;
-use piccolo_schema::features::{MERGES, RELEASE_0_5};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::merge::MergeRequest;
 use piccolo_wal::cluster_backup::coordinated_cut::{CUT_ARGUMENT, CutPlan};
@@ -23,7 +21,6 @@ use crate::shard::clients::session::ListenerKind;
 use crate::shard::features::backup::coordinator::CutAttempt;
 use crate::shard::features::backup::restore;
 use crate::shard::features::read_only;
-use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::backup;
 use crate::shard::runtime::task::{OnDisconnect, Task};
 use crate::shard::transport::ConnectionId;
@@ -58,9 +55,6 @@ impl ServerCommandCall<'_> {
             return true;
         }
         if !restores && [args.get(1), args.get(2)] == READ_ONLY_QUERY {
-            if !self.env.context.all_members_have_0_6() {
-                return self.refuse(MEMBER_TOO_OLD_ERROR);
-            }
             return self.begin_task(|| Task::new(OnDisconnect::Continue, read_only::query()));
         }
         if !restores && [args.get(1), args.get(2)] == POP_HOLDERS_QUERY {
@@ -75,9 +69,6 @@ impl ServerCommandCall<'_> {
             && args.get(1) == END_RESTORE
             && let Some(id) = parse_u64(args.get(2))
         {
-            if !self.env.context.members.supports(RELEASE_0_5) {
-                return self.refuse(&ClusterError::MemberLacksFeature.to_string());
-            }
             return self.begin_task(|| Task::new(OnDisconnect::Continue, restore::end(id)));
         }
         if restores && args.get(1) == STORE_SETTING {
@@ -110,9 +101,6 @@ impl ServerCommandCall<'_> {
     }
 
     fn forward_merge(&mut self, slot: Slot, id: u64, request: &[u8]) -> bool {
-        if !self.env.context.members.supports(MERGES) {
-            return self.refuse(MEMBER_TOO_OLD_ERROR);
-        }
         self.audit_once("restore", id);
         let work = backup::merge_to(request, slot);
         self.clients.io(self.slots, self.env).forward_in_order(self.connection_id, work)
@@ -126,9 +114,6 @@ impl ServerCommandCall<'_> {
         if user.into_iter().chain(unchanged).any(|it| it.check_command(config_set, b"set").is_err())
         {
             return self.refuse("NOPERM restoring a setting also needs +config|set");
-        }
-        if !self.env.context.members.supports(MERGES) {
-            return self.refuse(MEMBER_TOO_OLD_ERROR);
         }
         let Some((name, value)) = text.split_once('=') else {
             return self.refuse(INVALID_REQUEST_ERROR);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use piccolo_resp::{Args, number};
-use piccolo_schema::features::CLIENT_LISTS;
 use piccolo_schema::time::Moment;
 
 use super::dispatch::ServerCommandCall;
@@ -120,7 +119,7 @@ impl ServerCommandCall<'_> {
             _ => return None,
         };
         let io = self.clients.io(self.slots, self.env);
-        let shards = io.peer_shards(|it| io.is_live(it) && !io.env.peers.lacks(it, CLIENT_LISTS));
+        let shards = io.peer_shards(|it| io.is_live(it));
         (!shards.is_empty()).then(|| PeerQuery { shards, body: direct.encode(), kills_max })
     }
 }

@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 
 use piccolo_admin_api::settings::{Row, config_row, row};
 use piccolo_command::acl::DEFAULT_USER;
-use piccolo_command::{MEMBER_TOO_OLD_ERROR, glob, secrets};
+use piccolo_command::{glob, secrets};
 use piccolo_resp::{Args, Reply, number};
-use piccolo_schema::features::MESSAGING;
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 use piccolo_store::collection::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
 
@@ -21,7 +20,6 @@ use crate::shard::context::settings::storable::{self, EVENTS};
 use crate::shard::context::settings::text::{
     NOT_AN_INTEGER_ERROR, parse_memory_size, parse_setting,
 };
-use crate::shard::features::pubsub::event_setting::needs_timestamps;
 use crate::shard::features::registers::Register;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::runtime::broadcast::AnswerMergeFormat;
@@ -241,7 +239,8 @@ fn is_stored(context: &Context, args: &Args<'_>, name: &str) -> bool {
     // With a timestamp, the value could not be set atomically with other stored ones.
     let mut names =
         args.iter().skip(2).step_by(2).map(|it| String::from_utf8_lossy(it).to_lowercase());
-    !needs_timestamps(context) || names.any(|other| other != EVENTS && must_store(&other))
+    context.users.shared.settings.is_connected()
+        || names.any(|other| other != EVENTS && must_store(&other))
 }
 
 /// Parses the name-value pairs of CONFIG SET. Either all of them apply, or none. Returns the
@@ -269,9 +268,6 @@ fn settings(
         }
         if name == "requirepass" {
             check_password(context, value, args.len() == 4).map_err(failed)?;
-        }
-        if name == "notify-keyspace-events" && !context.members.supports(MESSAGING) {
-            return Err(MEMBER_TOO_OLD_ERROR.to_owned());
         }
         if let Some(directive) = directives::find(context, &name) {
             match directives::parse(context, directive, value) {
@@ -334,7 +330,7 @@ fn check_fixed(
         let is_number = number::parse_i64(value).is_some() || parse_memory_size(value).is_some();
         return Some(if is_number { Ok(()) } else { Err(NOT_AN_INTEGER_ERROR) });
     }
-    // Release 0.5.0 reports and accepts the node's own values of these.
+    // The node's own values of these are accepted too.
     let is_own = matches!(name, "bind" | "cluster-databases")
         && all(context, listener_kind).iter().any(|it| it.0 == name && it.1 == value);
     Some(if directives::all(context, listener_kind).get(name)? == value || is_own {

@@ -12,7 +12,6 @@ use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::{self as command, REDIS_VERSION};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{FIELD_EXPIRY, KEY_COUNTS, has};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_store::Policy;
 use piccolo_store::slot_set::SlotSet;
@@ -137,14 +136,14 @@ impl ServerCommandCall<'_> {
     pub(super) fn keyspace_info(&self, args: &Args<'_>) -> KeyspaceInfo {
         let context = &self.env.context;
         let listener_kind = self.listener_kind();
-        let peers_count = context.members.supports(KEY_COUNTS);
         let (mut groups, mut uncounted) = (BTreeMap::<NodeId, SlotSet>::new(), 0);
         for slot in Slot::all() {
             let leader = match self.slots.destination(context, slot, 0) {
                 Destination::Here | Destination::Sibling(_) => Some(context.me),
                 _ if listener_kind == ListenerKind::Cluster => continue,
-                Destination::Peer(node, _) => Some(node)
-                    .filter(|node| peers_count && !self.env.peers.liveness.is_silent(*node)),
+                Destination::Peer(node, _) => {
+                    Some(node).filter(|node| !self.env.peers.liveness.is_silent(*node))
+                }
                 Destination::Unknown => None,
             };
             match leader {
@@ -165,9 +164,7 @@ impl ServerCommandCall<'_> {
 fn is_field_expiry_in_use(context: &Context) -> bool {
     publish_counters(context);
     let calls = |number| sum_over_shards(context, |it| it.calls.get(number, CallResult::Ok));
-    command::lookup::all_with_subcommands().any(|it| {
-        has(it.requires(), FIELD_EXPIRY) && it.group_name() == "hash" && calls(it.number) > 0
-    })
+    command::lookup::all_with_subcommands().any(|it| it.uses_field_expiry() && calls(it.number) > 0)
 }
 
 /// Publishes this shard's counters, then sums the resettable counters over all shards.

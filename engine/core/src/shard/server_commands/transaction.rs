@@ -25,7 +25,6 @@ use crate::shard::features::transactions::plan::{
 use crate::shard::features::transactions::queue::{
     QueuedCommand, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList, WatchedKey, watch_task,
 };
-use crate::shard::mesh::error::ClusterError;
 use crate::shard::runtime::task::Task;
 use crate::stats::client_limits::ClientLimit;
 
@@ -122,13 +121,11 @@ impl ServerCommandCall<'_> {
         if let Some(text) = self.slots.predicted_refusal_of_any(&self.env.context, commands) {
             return Some(execabort_error(text));
         }
-        let members = &self.env.context.members;
-        let checked = if members.supports(SUPPORTED) { &[] } else { queue };
-        let lacking = checked.iter().fold(0, |all, queued| {
-            all | queued.with_args(|args| members.lacking_for(queued.command, args))
-        });
-        let why = ClusterError::for_missing_features(lacking)?.to_string();
-        Some(execabort_error(why.trim_start_matches("ERR ")))
+        let lacking = self.env.context.members.lacking(SUPPORTED);
+        let needs_upgrade = queue.iter().any(|queued| queued.command.needs_upgrade(lacking));
+        needs_upgrade.then(|| {
+            execabort_error(piccolo_command::MEMBER_TOO_OLD_ERROR.trim_start_matches("ERR "))
+        })
     }
 
     /// Adds the caller's permissions to the queued scripts, and records the queued flushes.

@@ -149,7 +149,7 @@ impl Slots {
         let slot_index = self.slot_index(slot);
         let table = self.table_under_permit(context, now, slot_index, database);
         if !table.is_some_and(|it| it.can_answer(command, args))
-            || context.members.lacking_for(command, args) != 0
+            || context.members.lacking_for(command) != 0
         {
             return false;
         }

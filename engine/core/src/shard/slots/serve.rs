@@ -1,6 +1,5 @@
 //! The slow path of a request: it is executed, held until the leader is known, or redirected.
 
-use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_command::run::Execution;
 use piccolo_command::script::ScriptLimits;
 use piccolo_resp::reply::Reply;
@@ -366,7 +365,6 @@ impl Slots {
         }
         env.context.sample_request(database, kind, body);
         self.scripts.now = env.context.now.moment;
-        let cluster_supports_databases = env.context.members.supports(SCRIPT_FEATURES);
         let mut spans = std::mem::take(&mut self.scratch.argument_spans);
         let awaited = self.replicas.mutate_and_replicate(env, slot_index, |keyspace| {
             keyspace.select(database);
@@ -374,7 +372,6 @@ impl Slots {
                 slot,
                 body,
                 oom_error,
-                cluster_supports_databases,
                 argument_spans: &mut spans,
                 scripts: &mut self.scripts,
             }

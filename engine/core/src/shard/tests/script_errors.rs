@@ -36,7 +36,7 @@ fn the_error_of_a_script_arrives_unchanged_and_is_no_failure_of_the_cluster() {
             E::Locked(slot()),
             E::NotServed(slot()),
             E::NodeStopped,
-            E::OldMember,
+            E::QuorumLost,
             E::MemberLacksFeature,
         ],
     ];

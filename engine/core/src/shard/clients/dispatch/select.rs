@@ -1,12 +1,10 @@
 //! SELECT: the database of a connection.
 
 use piccolo_command::databases;
-use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_schema::database::Database;
 
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
-use crate::shard::mesh::error::ClusterError;
 
 /// The database that SELECT names, or why a client on this port cannot use it.
 pub(crate) fn selectable_database(
@@ -20,9 +18,6 @@ pub(crate) fn selectable_database(
         let address = own.map(|node| format!(", {}", node.client)).unwrap_or_default();
         let why = "single-slot databases (16 to 31) need the client port";
         return Err(format!("ERR DB index is out of range: {why}{address}"));
-    }
-    if database != Database::FIRST && !context.members.supports(SCRIPT_FEATURES) {
-        return Err(ClusterError::OldMember.to_string());
     }
     Ok(database)
 }

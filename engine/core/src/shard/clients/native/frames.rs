@@ -1,7 +1,7 @@
 //! Reads the frames of a native client (preface, hello, then requests) and closes its connection.
 
 use piccolo_command::acl::DEFAULT_USER;
-use piccolo_schema::features::{DATABASES, FLAT_READS, USERS, WATCHING, has};
+use piccolo_schema::features::{FLAT_READS, WATCHING, has};
 use piccolo_schema::kv::{
     Extent, Hello, Item, Malformed, PREFACE, PROTOCOL, Reason, Refusal, Welcome,
 };
@@ -23,6 +23,9 @@ use crate::shard::features::users::checks::Hold;
 use crate::shard::features::users::login::{Credentials, LoginError};
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
+
+/// Clients of release 0.7.0 also test bit 1 for databases, and bit 17 for users.
+const WELCOME_FEATURES: u64 = 1 << 1 | 1 << 17 | WATCHING | FLAT_READS;
 
 /// Maximum requests per connection and turn, for fairness.
 const CONNECTION_TURN_REQUESTS_MAX: usize = 1024;
@@ -319,7 +322,7 @@ fn on_hello(
     let name = name.unwrap_or_else(|| context.me.to_string());
     let welcome = Welcome {
         protocol: newest.min(PROTOCOL.1),
-        features: DATABASES | WATCHING | FLAT_READS | USERS,
+        features: WELCOME_FEATURES,
         cluster: context.cluster,
         node: &name,
         value_bytes_max: context.settings.limits.bulk_bytes_max as u32,

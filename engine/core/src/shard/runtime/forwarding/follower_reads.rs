@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use piccolo_ring::group::{Lane, VOTERS_WITH_PERMITS_MAX};
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
@@ -66,7 +65,6 @@ impl FollowerReads {
         // Other clusters issue no permits.
         self.is_enabled = settings.has_local_reads()
             && settings.acks == Acks::Majority
-            && members.supports(RELEASE_0_5)
             && (2..=VOTERS_WITH_PERMITS_MAX).contains(&context.target.placement.replicas());
         self.is_active = self.is_enabled || !self.timeouts.is_empty();
         let known = std::mem::take(&mut self.zone_peers);

@@ -2,7 +2,6 @@
 //! cannot start any more. `docs/internals/unknown-outcomes.md` has the rules.
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::link::Validity;
 use piccolo_schema::shard_message::ShardMessage;
 
@@ -10,8 +9,10 @@ use super::Forwarder;
 use super::requests::{PARKED_RETRY_DELAY, PendingRequest};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::protocol::Kind;
+use crate::shard::protocol::failure::{Cause, Failure, is_script};
 use crate::shard::replicas::routes::Routes;
 
 impl PendingRequest {
@@ -41,6 +42,21 @@ impl PendingRequest {
             && SlotWorkRequest { head: self.head, body: &self.body }.uses_unlocked_keys()
     }
 
+    /// The failure for an `error` that a leader has sent as the command's reply.
+    #[cold]
+    pub(super) fn failure_in(&self, error: &[u8]) -> Failure {
+        if self.is_cancellation() {
+            return ClusterError::OutcomeUnknown.into();
+        }
+        let cause = Cause::decode(error);
+        let is_from_script =
+            cause != Cause::Command && is_script(self.head.kind.into(), &self.body);
+        Failure {
+            cause: if is_from_script { Cause::Command } else { cause },
+            reply: error.to_vec(),
+        }
+    }
+
     fn may_start_after_a_read(&self) -> bool {
         self.write
             && self.incoming_reply.is_none()
@@ -52,9 +68,8 @@ impl Forwarder {
     /// Replaces a write whose link has broken by its cancellation, which goes to whichever node
     /// leads the slot. Returns false if the request can fail at once.
     pub(super) fn cancel_lost_write(&mut self, context: &Context, id: u64) -> bool {
-        if context.members.supports(RELEASE_0_6)
-            && let Some(write) =
-                self.requests.get_mut(id).filter(|request| request.may_start_after_a_read())
+        if let Some(write) =
+            self.requests.get_mut(id).filter(|request| request.may_start_after_a_read())
         {
             (write.head.kind, write.head.database) = (Kind::Cancellation, Database::FIRST);
             self.requests.replace_body(id, ShardMessage::CancelRequest(id).encode().into());

@@ -10,7 +10,6 @@
 use std::cmp::Reverse;
 
 use piccolo_gossip::State;
-use piccolo_schema::features::ANNOUNCEMENTS;
 
 use super::view::{has_quorum, is_available, is_reachable, reaches_quorum};
 use crate::shard::context::members::{Members, NodeView};
@@ -45,10 +44,12 @@ impl Election {
             self.unreachable_ticks = 0;
         }
         if reaches_quorum && self.needs_new_master(env, all) {
-            // A node without an announcement runs an older release, and will soon be restarted.
-            let is_old = |node: &NodeView| node.id != env.context.me && !all.contains_key(&node.id);
+            // A node without an announcement may not be ready for clients.
+            let is_silent =
+                |node: &NodeView| node.id != env.context.me && !all.contains_key(&node.id);
             let available = members.nodes.iter().filter(|node| is_available(env, node));
-            if let Some(node) = available.min_by_key(|it| (is_old(it), it.state != State::Alive)) {
+            if let Some(node) = available.min_by_key(|it| (is_silent(it), it.state != State::Alive))
+            {
                 let epoch = self.master.epoch.saturating_add(1);
                 let chosen_at_millis = Reverse(env.context.now.wall.0);
                 self.adopt(MasterChoice { epoch, chosen_at_millis, node: node.id });
@@ -71,18 +72,16 @@ impl Election {
 
     fn needs_new_master(&self, env: &ShardEnv, all: &Announcements) -> bool {
         let (me, members) = (env.context.me, &env.context.members);
-        // An older release cannot vote, and must not prevent a quorum.
-        let is_old = |node: &NodeView| env.peers.lacks(node.id, ANNOUNCEMENTS);
         if self.master.epoch == 0 {
             // Any peer may know a master, including one that a joining node has yet to find.
             let mut peers = members.nodes.iter().filter(|it| it.id != me && is_reachable(env, it));
             let has_joined = members.node(me).is_some_and(|it| it.state != State::Joining);
             return (has_joined || peers.clone().next().is_some())
-                && peers.all(|node| all.contains_key(&node.id) || is_old(node));
+                && peers.all(|node| all.contains_key(&node.id));
         }
         let agrees = |node: &NodeView| {
             let vote = all.get(&node.id).filter(|it| it.master == self.master && it.is_master_down);
-            node.id == me || is_reachable(env, node) && (vote.is_some() || is_old(node))
+            node.id == me || is_reachable(env, node) && vote.is_some()
         };
         // The nodes that serve a cache need not be a majority of its members.
         let is_unanimous = env.context.is_cache()

@@ -1,7 +1,6 @@
 //! Which nodes this node recommends to clients.
 
 use piccolo_gossip::State;
-use piccolo_schema::features::ANNOUNCEMENTS;
 
 use crate::quorum::{Tie, is_quorum};
 use crate::shard::context::Context;
@@ -31,9 +30,7 @@ impl<'a> SentinelView<'a> {
         let is_usable = !available.is_empty() && reaches_quorum(env);
         let chosen = env.context.announcements.get(&me).and_then(|it| members.node(it.master.node));
         // Clients would take a change from the IP address to the host name for a failover.
-        let chosen = chosen.filter(|node| {
-            env.context.endpoints(node).is_some() || env.peers.lacks(node.id, ANNOUNCEMENTS)
-        });
+        let chosen = chosen.filter(|node| env.context.endpoints(node).is_some());
         let only_node = members.nodes.first().filter(|_| members.nodes.len() == 1);
         let master = chosen.or(only_node).filter(|_| is_usable);
         // A crash closes the links at once, a second before the lease expires.
