@@ -34,7 +34,6 @@ pub(crate) mod step;
 #[cfg(test)]
 mod tests;
 
-use piccolo_schema::features::{BACKUPS, MERGES, RELEASE_0_5};
 use piccolo_schema::link::{Request, RequestKind};
 use piccolo_schema::shard_message::ShardMessage;
 
@@ -98,19 +97,13 @@ impl Kind {
         }
     }
 
-    /// The feature without which a node cannot read this request. Every node reads a client's RESP.
+    /// The feature without which a node cannot read this request. Only a [`ShardMessage`] is new.
     #[cold]
     pub(crate) fn required_feature(self, body: &[u8]) -> u64 {
-        let feature = match self {
-            Self::Command | Self::Transaction => None,
-            Self::FollowerRead => Some(RELEASE_0_5),
-            Self::Step => Step::decode(body).map(|it| it.feature()),
-            _ if ShardMessage::has_tag(body) => ShardMessage::decode(body).map(|it| it.feature()),
-            Self::Backup => Some(if backup::is_merge(body) { MERGES } else { BACKUPS }),
-            Self::Direct => Direct::decode(body).map(|it| it.feature()),
-            _ => Internal::decode(body).map(|it| it.feature()),
-        };
-        feature.unwrap_or(0)
+        if self.is_from_client() || !ShardMessage::has_tag(body) {
+            return 0;
+        }
+        ShardMessage::decode(body).map_or(0, |it| it.feature())
     }
 
     /// Whether the body is a client's RESP.

@@ -1,6 +1,5 @@
 //! The answer to a request.
 
-use piccolo_command::ReplyErrorKind;
 use piccolo_schema::link::{Outcome, ReplySource};
 use piccolo_schema::long_value::LongValue;
 use piccolo_schema::slot_message::Route;
@@ -24,18 +23,11 @@ pub(crate) enum Answer<'a> {
 }
 
 impl<'a> Answer<'a> {
-    /// The answer of another node. Releases up to 0.3.0 do not say who has written an error, so its
-    /// code has to tell.
+    /// The answer of another node.
     #[inline]
     pub(crate) fn from_link(outcome: Outcome<'a>, source: ReplySource) -> Self {
-        use ReplyErrorKind::{ClusterDown, OutcomeUnknown};
         match (outcome, source) {
             (Outcome::Done(error), ReplySource::Cluster) => Self::Failure(error),
-            (Outcome::Done(error @ [b'-', ..]), ReplySource::Unstated)
-                if matches!(ReplyErrorKind::of(error), Some(ClusterDown | OutcomeUnknown)) =>
-            {
-                Self::Failure(error)
-            }
             (Outcome::Done(reply), _) => Self::Reply(reply),
             (Outcome::Bounced(route), _) => Self::Redirect(route),
             (Outcome::Unknown, _) => Self::Unknown,

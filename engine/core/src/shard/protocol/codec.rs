@@ -24,13 +24,13 @@ pub(crate) enum Repeat {
 }
 
 /// Declares an enum of requests. Each row has a variant, its name on the wire, its fields, who
-/// sends it, its [`Kind`](super::Kind), the feature bit that its receiver needs, and [`Repeat`].
-/// Rows with the same name differ in their number of words.
+/// sends it, its [`Kind`](super::Kind), and [`Repeat`]. Rows with the same name differ in their
+/// number of words.
 macro_rules! requests {
     ($(#[$about:meta])* enum $Enum:ident<$a:lifetime> {$(
         $(#[doc = $doc:literal])+
         $Variant:ident $name:literal $({ $($field:ident: $Field:ty),* })?
-            => $sender:literal, $kind:ident, $feature:expr, $repeat:ident;
+            => $sender:literal, $kind:ident, $repeat:ident;
     )*}) => {
         $(#[$about])*
         #[derive(Clone, PartialEq, Eq)]
@@ -47,7 +47,6 @@ macro_rules! requests {
                 about: concat!($($doc),+),
                 sender: $sender,
                 kind: super::Kind::$kind,
-                feature: $feature,
                 repeat: super::codec::Repeat::$repeat,
             }),*];
 
@@ -76,12 +75,6 @@ macro_rules! requests {
                 let (name, _) = super::codec::Reader::open(body)?;
                 let is = |kind, row: &str| kind != super::Kind::Internal && name == row.as_bytes();
                 None$(.or(is(super::Kind::$kind, $name).then_some(super::Kind::$kind)))*
-            }
-
-            pub(super) fn feature(&self) -> u64 {
-                match self {
-                    $(Self::$Variant { .. } => $feature,)*
-                }
             }
 
             fn repeat(&self) -> super::codec::Repeat {

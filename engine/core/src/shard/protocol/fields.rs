@@ -42,7 +42,7 @@ pub(crate) struct Leadership {
 /// That of the slot that publishes a message, then those of the slots that its transaction locked.
 pub(crate) type Leaderships = SmallVec<[Leadership; 1]>;
 
-/// Whether a take was sent before. Release 0.3.0 treats a fence as a repeat.
+/// Whether a take was sent before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TakeMode {
     First = 0,
@@ -50,13 +50,14 @@ pub(crate) enum TakeMode {
     Repeat = 1,
     /// Gets the stored answer, or else stops the take. It pops only under the hold of its round.
     Fence = 2,
-    /// Only asks whether one of the keys exists. All members must have `HELD_KEYS`.
+    /// Only asks whether one of the keys exists.
     Peek = 3,
 }
 
 /// What a command on all keys would do in each slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SweepAccess {
+    /// Only release 0.7.0 sends this.
     Read,
     FlushDatabase,
     FlushAll,
@@ -122,7 +123,7 @@ impl Leadership {
     }
 }
 
-/// One word. Several items need `ORDERED_MESSAGES`.
+/// One word.
 impl<'a> Field<'a> for Leaderships {
     fn write(&self, words: &mut Writer<'_>) {
         words.word(&self.iter().copied().flat_map(Leadership::encode).collect::<Vec<u8>>());

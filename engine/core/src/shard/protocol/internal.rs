@@ -4,9 +4,6 @@ use piccolo_command::find_internal;
 use piccolo_command::pubsub::TopicKind;
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{
-    COLLECTIONS, DATABASES, EMPTY_SLOTS, EXTENDED_COMMANDS, KEY_COUNTS, MESSAGING, TRANSACTIONS,
-};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
@@ -24,98 +21,98 @@ requests! {
     enum Internal<'a> {
         /// Answers with the version of a key, for WATCH.
         Version "VERSION" { key: Word<'a> }
-            => "client's shard", Internal, 0, Read;
+            => "client's shard", Internal, Read;
         /// In a transaction: fails it unless the key still has this version.
         Expect "EXPECT" { key: Word<'a>, version: u64 }
-            => "client's shard", Internal, 0, Read;
+            => "client's shard", Internal, Read;
         /// In a transaction: selects the database of the following commands.
         Select "IN" { database: Database }
-            => "client's shard", Internal, DATABASES, Read;
+            => "client's shard", Internal, Read;
 
         /// Counts the slot's keys.
         Count "SLOT.COUNT"
-            => "client's shard", Internal, 0, Read;
+            => "client's shard", Internal, Read;
         /// Lists a page of the slot's keys, with the options of SCAN.
         Scan "SLOT.SCAN" { from_hash: u64, count: usize, options: List<Word<'a>> }
-            => "client's shard", Internal, 0, Read;
+            => "client's shard", Internal, Read;
         /// Lists the slot's keys that match.
         Keys "SLOT.KEYS" { pattern: Word<'a> }
-            => "client's shard", Internal, 0, Read;
+            => "client's shard", Internal, Read;
         /// Picks one of the slot's keys.
         RandomKey "SLOT.RANDOM" { seed: u64 }
-            => "client's shard", Internal, 0, Read;
+            => "client's shard", Internal, Read;
         /// Deletes the slot's keys in one database.
         FlushDatabase "SLOT.CLEAR"
-            => "client's shard", Internal, 0, Never;
+            => "client's shard", Internal, Never;
         /// Deletes the slot's keys in all databases.
         FlushAll "SLOT.CLEARALL"
-            => "client's shard", Internal, DATABASES, Never;
+            => "client's shard", Internal, Never;
         /// Counts the keys in those slots of the bitmap that the shard leads.
         CountKeys "SHARD.KEYSPACE" { slots: Word<'a> }
-            => "client's shard", ShardQuery, KEY_COUNTS, Read;
+            => "client's shard", ShardQuery, Read;
         /// Lists the slots that the shard leads, and those of them that a command can skip.
         FindEmptySlots "SHARD.EMPTY" { access: SweepAccess }
-            => "client's shard", ShardQuery, EMPTY_SLOTS, Read;
+            => "client's shard", ShardQuery, Read;
 
         /// Fetches the sources of a set operation, or their size if it exceeds the limits.
         GetSources "GATHER.GET" { elements_max: usize, bytes_max: usize, keys: List<Word<'a>> }
-            => "client's shard", Internal, COLLECTIONS, Read;
+            => "client's shard", Internal, Read;
         /// Runs a command with sources from other slots.
         ReadWithSources "GATHER.READ" { sources: Sources<'a>, command: List<Word<'a>> }
-            => "client's shard", Internal, COLLECTIONS, Read;
+            => "client's shard", Internal, Read;
         /// Runs a command with sources from other slots, and stores its result.
         StoreWithSources "GATHER.STORE" { sources: Sources<'a>, command: List<Word<'a>> }
-            => "client's shard", Internal, COLLECTIONS, Never;
+            => "client's shard", Internal, Never;
         /// Stores a result that another slot has computed.
         PutResult "GATHER.PUT" { key: Word<'a>, parcel: Word<'a> }
-            => "client's shard", Internal, COLLECTIONS, Never;
+            => "client's shard", Internal, Never;
 
         /// Fetches whole values.
         GetValues "VALUE.GET" { keys: List<Word<'a>> }
-            => "coordinator", Internal, TRANSACTIONS, Read;
+            => "coordinator", Internal, Read;
         /// Stores a whole value, or deletes the key if the dump is empty.
         PutValue "VALUE.PUT" { key: Word<'a>, dump: Word<'a>, event: Word<'a> }
-            => "coordinator", Internal, TRANSACTIONS, Never;
+            => "coordinator", Internal, Never;
         /// As `VALUE.PUT`, even if memory is full.
         MoveValue "VALUE.MOVE" { key: Word<'a>, dump: Word<'a>, event: Word<'a> }
-            => "coordinator", Internal, TRANSACTIONS, Never;
+            => "coordinator", Internal, Never;
         /// Reports keyspace events: a key and the event's name for each.
         Notify "VALUE.NOTIFY" { events: List<(Word<'a>, Word<'a>)> }
-            => "coordinator", Internal, TRANSACTIONS, Never;
+            => "coordinator", Internal, Never;
 
         /// Attempts a blocking command that writes. `wait` names the WAIT that woke it, or is 0.
         Take "BLOCKED.TAKE" {
             receipt: Word<'a>, number: u64, mode: TakeMode, wait: u64, command: List<Word<'a>>
-        } => "client's shard", Take, MESSAGING, Idempotent;
-        /// Attempts a blocking XREAD. Mode 3 (bit 40) only checks if a command's keys exist.
+        } => "client's shard", Take, Idempotent;
+        /// Attempts a blocking XREAD. Mode 3 only checks if a command's keys exist.
         Read "BLOCKED.READ" {
             receipt: Word<'a>, number: u64, mode: TakeMode, wait: u64, command: List<Word<'a>>
-        } => "client's shard", Take, MESSAGING, Read;
+        } => "client's shard", Take, Read;
         /// Puts back the elements in the reply of a pop whose client has gone.
         Return "BLOCKED.RETURN" { receipt: Word<'a>, place: Word<'a>, expiry: u64, reply: Word<'a> }
-            => "client's shard", Internal, MESSAGING, Idempotent;
+            => "client's shard", Internal, Idempotent;
         /// Acknowledges a receipt, which frees its answer.
         Forget "BLOCKED.FORGET" { receipt: Word<'a>, number: u64 }
-            => "client's shard", Internal, MESSAGING, Idempotent;
+            => "client's shard", Internal, Idempotent;
 
         /// Lists a shard in the directory as a subscriber of these names.
         Subscribe "DIRECTORY.ADD" {
             shard: ShardAddress, serial: u64, kind: TopicKind, names: List<Word<'a>>
-        } => "client's shard", Internal, MESSAGING, Idempotent;
+        } => "client's shard", Internal, Idempotent;
         /// Removes a shard from the directory's entries of these names.
         Unsubscribe "DIRECTORY.REMOVE" {
             shard: ShardAddress, serial: u64, kind: TopicKind, names: List<Word<'a>>
-        } => "client's shard", Internal, MESSAGING, Idempotent;
+        } => "client's shard", Internal, Idempotent;
         /// Lists the shards with subscribers of each channel.
         FindSubscribers "DIRECTORY.FIND" { channels: List<(TopicKind, Word<'a>)> }
-            => "publisher", Internal, MESSAGING, Read;
+            => "publisher", Internal, Read;
 
         /// Fetches a key's dump and version for MIGRATE.
         ReadToMigrate "MIGRATE.READ" { key: Word<'a>, bytes_max: i64, format: Option<Word<'a>> }
-            => "client's shard", Internal, EXTENDED_COMMANDS, Read;
+            => "client's shard", Internal, Read;
         /// Deletes a migrated key, unless its version has changed.
         DeleteMigrated "MIGRATE.DELETE" { key: Word<'a>, version: i64 }
-            => "client's shard", Internal, EXTENDED_COMMANDS, Never;
+            => "client's shard", Internal, Never;
     }
 }
 

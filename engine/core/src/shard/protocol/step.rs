@@ -2,7 +2,7 @@
 //! their answers. `docs/internals/two-phase-commit.md` explains the protocol.
 //!
 //! A step is one internal command, `TXN.STEP` or `TXN.WRITE`. The commands that it runs follow it
-//! in the same request. The steps that release 0.6.0 has added are Cap'n Proto types.
+//! in the same request. `Replace`, and `Submit` in a sequence, are Cap'n Proto types.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,9 +11,6 @@ use piccolo_command::footprint::Footprint;
 use piccolo_resp::reply::bulk_bytes;
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{
-    ORDERED_MESSAGES, RELEASE_0_6, TRANSACTION_BATCHES, TRANSACTION_TIME, TRANSACTIONS,
-};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term};
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::shard_message::batch_step::{BatchStep, Call, Replace, SubmitInSequence};
@@ -215,11 +212,11 @@ pub(crate) enum Step<'a> {
     Renew(AttemptId),
     /// A renewal that outlasts `Validate`, `Commit` and `Apply`, until `Release`. The answer,
     /// `Done` and a [`Leadership`], comes once the slot's earlier messages are delivered.
-    /// With `RELEASE_0_7`, `CommitStep::KeepLocks` replaces it.
+    /// Unlike `CommitStep::KeepLocks`, it names no channels. Only release 0.7.0 sends this.
     RenewUntilPublished(AttemptId),
     /// Executes the PUBLISH commands of an attempt that has committed under `leaderships`.
     Publish { leaderships: Vec<Leadership>, body: &'a [u8] },
-    /// Ends `RenewUntilPublished`. An intent keeps its locks until `Apply`.
+    /// Ends `CommitStep::KeepLocks`. An intent keeps its locks until `Apply`.
     Release(AttemptId),
     /// Stores the writes as an intent.
     Prepare { id: AttemptId, step_count: u32, decision_slot: Slot },
@@ -389,25 +386,6 @@ impl<'a> Step<'a> {
             }
             Self::Lock(_) => Some(Footprint::WholeSlot),
             _ => None,
-        }
-    }
-
-    /// The feature that its receiver needs.
-    pub(super) fn feature(&self) -> u64 {
-        match self {
-            Self::Try(commands) | Self::Run(Run { commands, .. })
-                if commands.condition != Condition::Always =>
-            {
-                TRANSACTION_BATCHES
-            }
-            Self::Replace(_)
-            | Self::Submit(Commands { condition: Condition::InSequence(_), .. }) => RELEASE_0_6,
-            Self::Submit(_) => TRANSACTION_BATCHES,
-            Self::Run(Run { time: Some(_), .. }) => TRANSACTION_TIME,
-            Self::RenewUntilPublished(_) | Self::Publish { .. } | Self::Release(_) => {
-                ORDERED_MESSAGES
-            }
-            _ => TRANSACTIONS,
         }
     }
 

@@ -29,7 +29,6 @@ pub(super) struct Row {
     pub(super) about: &'static str,
     pub(super) sender: &'static str,
     pub(super) kind: Kind,
-    pub(super) feature: u64,
     pub(super) repeat: Repeat,
 }
 
@@ -190,14 +189,12 @@ fn a_client_cannot_send_an_internal_request() {
 }
 
 #[test]
-fn only_the_error_of_an_older_node_is_classified_by_its_text() {
+fn an_error_is_classified_by_its_source_and_not_by_its_text() {
     let is_failure = |error: &[u8], source| {
         matches!(Answer::from_link(Outcome::Done(error), source), Answer::Failure(_))
     };
     assert!(!is_failure(b"-UNKNOWN product\r\n", ReplySource::Command));
     assert!(is_failure(b"-ERR anything\r\n", ReplySource::Cluster));
-    assert!(is_failure(b"-CLUSTERDOWN no leader\r\n", ReplySource::Unstated));
-    assert!(!is_failure(b"-ERR syntax error\r\n", ReplySource::Unstated));
 }
 
 #[test]
@@ -205,22 +202,20 @@ fn the_command_table_agrees_with_each_internal_request() {
     for row in Internal::ROWS.iter().filter(|row| row.kind != Kind::ShardQuery) {
         let command = find_internal(row.name.as_bytes()).expect(row.name);
         assert!(!command.is_write() || row.repeat != Repeat::Read, "{} writes", row.name);
-        assert_eq!(command.requires() & !row.feature, 0, "{}", row.name);
     }
 }
 
 fn table(rows: &[Row]) -> String {
-    let mut table = "| request | sender | feature bit | repeated | effect |\n".to_owned();
-    table += "|---|---|---:|---|---|\n";
-    for Row { name, fields, about, sender, feature, repeat, .. } in rows {
+    let mut table = "| request | sender | repeated | effect |\n".to_owned();
+    table += "|---|---|---|---|\n";
+    for Row { name, fields, about, sender, repeat, .. } in rows {
         let words = [&[*name], *fields].concat().join(" ");
-        let bit = feature.checked_ilog2().map(|bit| bit.to_string()).unwrap_or_default();
         let repeat = match repeat {
             Repeat::Read => "as a read",
             Repeat::Idempotent => "safely",
             Repeat::Never => "never",
         };
-        writeln!(table, "| `{words}` | {sender} | {bit} | {repeat} |{about} |").unwrap();
+        writeln!(table, "| `{words}` | {sender} | {repeat} |{about} |").unwrap();
     }
     table
 }

@@ -3,7 +3,8 @@
 use std::sync::mpsc;
 
 use piccolo_command::pubsub::directory::ShardAddress;
-use piccolo_schema::features::{RELEASE_0_5, SUPPORTED};
+use piccolo_schema::features::{RELEASE_0_8, SUPPORTED};
+use piccolo_schema::shard_message::CommitStep;
 use piccolo_schema::shard_message::ShardMessage::{self, EndRestore, RestoreEnded};
 
 use super::cluster::{A, B, C, Cluster, replies, requests, slot};
@@ -31,6 +32,11 @@ fn end_restore(cluster: &mut Cluster) -> Answers {
     start(cluster, call::slot(message::to(&EndRestore(1), slot())))
 }
 
+fn send_new_request(cluster: &mut Cluster) -> Answers {
+    let request = ShardMessage::CommitStep([0; 26], CommitStep::ReleaseUnconfirmed);
+    start(cluster, call::slot(message::to(&request, slot())))
+}
+
 #[test]
 fn a_leader_answers_a_message_once_its_slot_is_committed() {
     let mut cluster = Cluster::new();
@@ -51,19 +57,19 @@ fn a_message_for_a_leader_is_refused_as_a_direct_request() {
     assert_eq!(answers.try_recv(), Ok(Err(Cause::Refused(Reason::Malformed))));
 }
 
-/// No request needs a feature that 0.7.0 lacks yet, so another bit stands for one.
 #[test]
 fn a_request_is_not_sent_to_a_node_that_cannot_read_it() {
     let mut cluster = Cluster::with_paused(&[replies(A, C)]);
-    cluster.resume_with_features(replies(A, C), SUPPORTED & !RELEASE_0_5);
+    cluster.resume_with_features(replies(A, C), SUPPORTED & !RELEASE_0_8);
     cluster.pause(requests(C, A));
-    assert_eq!(end_restore(&mut cluster).try_recv(), Ok(Err(Cause::Refused(Reason::Malformed))));
+    let answers = send_new_request(&mut cluster);
+    assert_eq!(answers.try_recv(), Ok(Err(Cause::Refused(Reason::Malformed))));
 }
 
 #[test]
 #[should_panic(expected = "an older node cannot read")]
 fn a_simulated_older_node_fails_on_a_request_that_it_cannot_read() {
     let mut cluster = Cluster::new();
-    cluster.shard(A).env.peers.handshake.hidden_features = Some(RELEASE_0_5);
-    end_restore(&mut cluster);
+    cluster.shard(A).env.peers.handshake.hidden_features = Some(RELEASE_0_8);
+    send_new_request(&mut cluster);
 }
