@@ -1075,7 +1075,7 @@ USER_QUORUM = "engine/core/src/register/replica/quorum.rs"
 CACHE_STATE = [
     Mutant("a cache commits in parallel",
            SHARD + "features/transactions/leader/parallel_commit.rs",
-           "&& !context.is_cache()", "",
+           "!context.is_cache() && ", "",
            operating("cache_state::a_transaction_that_loses_an_intent")),
     Mutant("a recreated slot proves an abort",
            SHARD + "features/transactions/leader/lost_outcomes.rs",

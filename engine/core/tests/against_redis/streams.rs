@@ -166,7 +166,7 @@ fn the_lag_of_a_group_follows_trimming_and_is_unknown_before_a_gap() {
         ("XREADGROUP GROUP g c COUNT 1 STREAMS s >", ":5", ":4"),
         ("XDEL s 1-7", ":5", "$-1"),
         ("XREADGROUP GROUP g c STREAMS s >", ":9", ":0"),
-        // As in release 0.2.0 and Redis 8: a client that waits for a lag of 0 must get it.
+        // As in Redis 8: a client that waits for a lag of 0 must get it.
         ("XADD s MAXLEN 0 * f v", ":9", ":0"),
     ] {
         client.send(line);

@@ -256,8 +256,8 @@ impl BlockedClients {
         }
     }
 
-    /// Makes every task check whether its wait has ended: after a change of the users, the
-    /// settings or the members, and when the node is about to stop.
+    /// Makes every task check whether its wait has ended: after a change of the users or the
+    /// settings, and when the node is about to stop.
     pub(crate) fn wake_all(&self, tasks: &mut TaskQueue) {
         for (_, waiter) in &self.waiters {
             tasks.wake(waiter.task);
@@ -265,7 +265,6 @@ impl BlockedClients {
     }
 
     pub(crate) fn tick(&mut self, io: &mut ShardIo<'_>) {
-        self.returns.observe_members(&io.env.context.members);
         self.acknowledgments.tick(io, &self.waiters, &self.returns);
         let changes = io.slots.routes.destination_change_count();
         if std::mem::replace(&mut self.destination_change_count, changes) != changes {

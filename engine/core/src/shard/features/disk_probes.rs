@@ -1,5 +1,5 @@
 //! Sends the [probes of disks](crate::shard::replicas::wal::disk_probes). A probe is the request of
-//! SAVE, which older releases answer too, and which a relay carries.
+//! SAVE, which a relay carries.
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_schema::ids::NodeId;

@@ -15,7 +15,6 @@ use std::time::Duration;
 use piccolo_command::glob;
 use piccolo_command::pubsub::{TopicKind, directory};
 use piccolo_resp::Reply;
-use piccolo_schema::features::MESSAGING;
 use piccolo_schema::ids::{Era, NodeId};
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
@@ -262,21 +261,11 @@ impl Messaging {
         let has_cache_lease = io.env.context.has_cache_lease();
         let is_cut_off = lacks_quorum && !has_cache_lease;
         let may_lack_notice = has_cache_lease && self.has_other_half_exited(io, lacks_quorum);
-        if was_paused
-            || has_lost_entries
-            || may_lack_notice
-            || is_cut_off
-            || !members.supports(MESSAGING)
-        {
+        if was_paused || has_lost_entries || may_lack_notice || is_cut_off {
             self.close_subscribers(io);
             self.subscriptions.forget_registrations();
         }
-        if members.supports(MESSAGING) {
-            self.event_setting.tick(io);
-        } else {
-            self.blocked.wake_all(io.tasks());
-            self.missed.extend(&self.tracking.clients);
-        }
+        self.event_setting.tick(io);
         tick_markers(io);
         Deliveries::report_losses(io);
         self.close_event_subscribers_if_due(io);

@@ -8,7 +8,6 @@ use std::time::Duration;
 use piccolo_command::blocking::take::unacknowledged_by;
 use piccolo_ring::group::Group;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_store::slot_set::SlotSet;
@@ -68,13 +67,9 @@ pub(crate) async fn query() -> ReplyResult {
 
 /// Replies with the names of the unreachable members for which [`query`] waits.
 pub(crate) async fn list_pop_holders() -> ReplyResult {
-    let (setting, has_0_6) =
-        with_shard(|shard| (shard.env.context.read_only, shard.env.context.all_members_have_0_6()));
-    let holders = if setting.is_on && has_0_6 {
-        run_round(setting, None).await.pop_holders
-    } else {
-        BTreeSet::new()
-    };
+    let setting = with_shard(|shard| shard.env.context.read_only);
+    let holders =
+        if setting.is_on { run_round(setting, None).await.pop_holders } else { BTreeSet::new() };
     let names: Vec<String> = with_shard(|shard| {
         let nodes = all_nodes(shard).filter(|node| holders.contains(&node.id));
         nodes.map(|node| node.name.clone()).collect()
@@ -90,13 +85,9 @@ pub(crate) async fn list_pop_holders() -> ReplyResult {
 /// Asks all reachable shards. A marked slot takes no popped element back, so they store markers
 /// only if the same shards were ready in the previous round.
 async fn run_round(setting: ReadOnlySetting, ready_without: Option<Vec<NodeId>>) -> Round {
-    let (shards, absent, can_use_receipts) =
-        with_shard(|it| (it.reachable_shards(), absent_members(it), can_use_receipts(it)));
+    let (shards, absent) = with_shard(|it| (it.reachable_shards(), absent_members(it)));
     let mut round =
         Round { ready_without: None, unmarked: SlotSet::all(), pop_holders: BTreeSet::new() };
-    if !absent.is_empty() && !can_use_receipts {
-        return Round { pop_holders: absent.into_iter().collect(), ..round };
-    }
     let (changed_at, marks) = (setting.changed_at_millis, ready_without.as_ref() == Some(&absent));
     let request = ShardMessage::CheckReadOnly { changed_at, marks, absent: absent.clone() };
     round.ready_without = Some(absent);
@@ -127,12 +118,6 @@ fn all_nodes<'a>(io: &'a ShardIo<'_>) -> impl Iterator<Item = &'a NodeView> {
     io.env.context.members.nodes.iter().chain(&io.env.context.retired_nodes)
 }
 
-/// Whether the receipts tell which members hold popped elements, and all leaders look at them.
-fn can_use_receipts(io: &ShardIo<'_>) -> bool {
-    let context = &io.env.context;
-    context.members.supports(RELEASE_0_7) && !context.conditions.disks.has_member_before_0_7
-}
-
 /// The answer to `CheckReadOnly` of a shard that holds no popped element itself.
 pub(crate) fn check(
     io: &mut ShardIo<'_>,
@@ -140,10 +125,6 @@ pub(crate) fn check(
     marks: bool,
     absent: &[NodeId],
 ) -> ShardMessage {
-    // A sender of release 0.6.0 would skip those members.
-    if !can_use_receipts(io) && !absent_members(io).is_empty() {
-        return ShardMessage::MarkedSlots(None);
-    }
     let holders = pop_holders(io.slots, &io.env.context, changed_at_millis, absent);
     if holders.is_empty() {
         return ShardMessage::MarkedSlots(marked_slots(io.slots, io.env, changed_at_millis, marks));

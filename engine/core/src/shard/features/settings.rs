@@ -120,7 +120,6 @@ pub(crate) fn publish(ShardEnv { context, .. }: &ShardEnv) {
     if context.index == 0 {
         let shared = &context.users.shared.settings;
         shared.publish_of_shards(storable::of_shard(context), compared::encode(context));
-        shared.forbid_read_only(!context.all_members_have_0_6());
     }
 }
 

@@ -30,7 +30,6 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::backup::leader::pauses_transfers;
 use crate::shard::features::leader::Replicas;
-use crate::shard::features::transactions::leader::stored::has_transactions_unsupported_by;
 use crate::shard::replicas::first_replica::{FirstReplica, is_stopping};
 use crate::simulation::Path;
 use budget::{MigrationBudget, Priority};
@@ -452,6 +451,5 @@ fn can_receive(slots: &Replicas, env: &ShardEnv, slot: Slot, node: NodeId) -> bo
     let obeys_read_only = !env.context.read_only.is_on || !env.peers.lacks(node, RELEASE_0_6);
     slots.presence_for_migration(env, slot, node) != Presence::Away
         && !slots.has_data_unsupported_by(env, slot, node)
-        && !has_transactions_unsupported_by(slots, env, slot, node)
         && obeys_read_only
 }

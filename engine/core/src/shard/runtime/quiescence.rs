@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_command::pubsub::directory::ShardAddress;
-use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
@@ -195,9 +194,6 @@ async fn await_rounds(
     loop {
         let (mut shards, nodes) = choose();
         with_shard(|shard| {
-            if !shard.env.context.members.supports(RELEASE_0_7) {
-                shards.clear();
-            }
             shards.extend(shard.own_shards().into_iter().filter(|it| *it != shard.own_address()));
         });
         let body = ShardMessage::Quiesce(nodes.clone()).encode();

@@ -1,7 +1,7 @@
 //! Asks a question about many slots, with one direct request to each shard that leads any.
 //!
 //! A shard answers at once, and only for the slots that it can read at once. It *declines* the
-//! others, as a lost request and an old member do. The task then sends an ordinary request to each
+//! others, as a lost request does. The task then sends an ordinary request to each
 //! declined slot, which waits for locks and follows redirects.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::shard_message::{Question, ShardMessage, SlotAnswers, SlotQuery};
@@ -173,7 +172,7 @@ pub(crate) fn shard_count(io: &ShardIo<'_>, node: NodeId) -> u16 {
     let context = &io.env.context;
     match node {
         _ if node == context.me => context.shards,
-        _ if !context.members.supports(RELEASE_0_5) || !io.can_reach(node) => 0,
+        _ if !io.can_reach(node) => 0,
         _ => context.members.node(node).map_or(1, |it| it.shards),
     }
 }

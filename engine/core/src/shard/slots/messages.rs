@@ -24,6 +24,7 @@ impl Slots {
     /// Answers a [question about many slots](crate::shard::runtime::shard_query).
     pub(crate) fn answer_query(&mut self, env: &mut ShardEnv, query: &SlotQuery) -> SlotAnswers {
         let answers = match query.question {
+            // A count without a list. Only release 0.7.0 sends this.
             Question::Count => Some(count_keys(self, &env.context, query)),
             Question::List => list_keys(self, env, query),
             Question::Peek | Question::CheckEmpty | Question::ConfirmEmpty => {
@@ -46,10 +47,6 @@ impl Slots {
             (ShardMessage::EndRestore(id), Some(slot)) => {
                 let (backups, mut leader) = self.backups_with_leader(env, slot);
                 ShardMessage::RestoreEnded(backups.end_restore(&mut leader, id))
-            }
-            (ShardMessage::CheckBlockedClients(slot, id), None) => {
-                let mut leader = self.backups_with_leader(env, slot).1;
-                ShardMessage::BlockedClients(leader.check_blocked_clients(AttemptId(id)))
             }
             (ShardMessage::RenewLocks(id), None) => {
                 renew_all(&mut self.replicas, AttemptId(id), env.context.now.moment);

@@ -69,7 +69,6 @@ fn a_slot_is_not_empty_before_its_last_delete_is_committed() {
     assert_eq!(cluster.finish(flusher), b"+OK\r\n");
 }
 
-/// Beside release 0.5.0, RANDOMKEY in a script may take 512 round trips.
 const ROUNDS_MAX: usize = 2000;
 const READS: [&[&str]; 4] = [&["DBSIZE"], &["KEYS", "*"], &["SCAN", "0"], &["RANDOMKEY"]];
 

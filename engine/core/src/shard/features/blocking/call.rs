@@ -7,7 +7,6 @@ use piccolo_command::blocking::{Blocking, Timeout, encode_with_keys};
 use piccolo_command::cross_slot::CrossSlotPlan;
 use piccolo_resp::{Args, OwnedArgs, Reply, number, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::HELD_KEYS;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
@@ -20,7 +19,6 @@ use super::waits::SharedWait;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::context::Context;
 use crate::shard::features::transactions::queue::QueuedCommand;
-use crate::shard::mesh::error::ClusterError;
 use crate::shard::protocol::direct::Direct;
 use crate::shard::protocol::fields::{NonEmpty, TakeMode};
 use crate::shard::protocol::internal::Internal;
@@ -35,8 +33,6 @@ pub(crate) enum EndOfWait {
     Timeout,
     /// CLIENT UNBLOCK with ERROR.
     Unblocked,
-    /// A member whose version has no blocking commands has joined.
-    OldMember,
     /// The client's user has lost the permission, or writes are refused. It gets this error.
     Denied(Box<str>),
     /// The node stops, and closes the connection.
@@ -261,7 +257,7 @@ impl BlockingCall {
         // A command that needs other slots would keep this one waiting for them. The `destination`
         // is that of a BLMOVE, or else the command's first key.
         let is_in_one_slot = self.runs.len() == 1 && !self.moves_across_slots(&context.locator);
-        let wait = if is_in_one_slot && context.members.supports(HELD_KEYS) {
+        let wait = if is_in_one_slot {
             let moves = self.command.cross_slot() == Some(CrossSlotPlan::MoveElement);
             let destination = args.get(if moves { 2 } else { self.blocking.keys.start });
             let keys = NonEmpty(keys.collect());
@@ -332,7 +328,6 @@ impl BlockingCall {
             (0, None) if self.blocking.timeout != Timeout::NoWait => return None,
             (0, None | Some(EndOfWait::Timeout)) => reply.null_array(),
             (0, Some(EndOfWait::Unblocked)) => reply.raw(UNBLOCKED_ERROR),
-            (0, Some(EndOfWait::OldMember)) => reply.raw(&ClusterError::MemberLacksFeature.reply()),
             (0, Some(EndOfWait::Denied(error))) => reply.error(&error),
             (0, Some(EndOfWait::Shutdown)) => {}
             (count, _) => {

@@ -9,7 +9,6 @@ use piccolo_command::blocking::Blocking;
 use piccolo_command::blocking::take::{Take, TakeAnswer};
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{HELD_KEYS, MESSAGING};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
@@ -80,15 +79,12 @@ async fn block(call: &mut BlockingCall, runs_tried: usize) {
 
 /// Tries `runs`, until the command has ended.
 async fn take_in_order(call: &mut BlockingCall, runs: Vec<usize>) {
-    let (has_peeks, moves) = with_shard(|shard| {
-        let context = &shard.env.context;
-        (context.members.supports(HELD_KEYS), call.moves_across_slots(&context.locator))
-    });
+    let moves = with_shard(|shard| call.moves_across_slots(&shard.env.context.locator));
     if runs.len() > 1 && call.blocking.reads_streams() {
         return Box::pin(several_slots::read_streams(call, runs)).await;
     }
     // A move peeks first, because its take locks two slots.
-    if has_peeks && (runs.len() > 1 || moves && call.has_valid_ends()) {
+    if runs.len() > 1 || moves && call.has_valid_ends() {
         return Box::pin(several_slots::pop_by_priority(call)).await;
     }
     for run in runs {
@@ -476,8 +472,6 @@ fn end_of_wait(io: &ShardIo<'_>, call: &BlockingCall, client: ConnectionId) -> O
         Some(EndOfWait::Denied(deny(context, session, denial).into()))
     } else if let Some(error) = context.read_only_error_for(call.command) {
         Some(EndOfWait::Denied(error.into()))
-    } else if !context.members.supports(MESSAGING) {
-        Some(EndOfWait::OldMember)
     } else {
         (io.now() >= call.timeout_at()).then_some(EndOfWait::Timeout)
     }

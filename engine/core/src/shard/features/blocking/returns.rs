@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use piccolo_command::blocking::Blocking;
-use piccolo_command::blocking::take::{RECEIPT_LIFETIME_MILLIS, key_and_elements};
+use piccolo_command::blocking::take::key_and_elements;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::KEPT_RECEIPTS;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::UnixMillis;
 use smallvec::SmallVec;
@@ -14,9 +13,7 @@ use smallvec::SmallVec;
 use super::receipts::{AnsweredReceipt, ReceiptId};
 use crate::shard::clients::connection::Connections;
 use crate::shard::context::Context;
-use crate::shard::context::members::Members;
 use crate::shard::features::messaging::with_messaging;
-use crate::shard::mesh::work::LEADER_WAIT_MAX;
 use crate::shard::protocol::encode_command;
 use crate::shard::protocol::failure::{Cause, cause_of};
 use crate::shard::protocol::internal::Internal;
@@ -29,11 +26,6 @@ use crate::shard::transport::ConnectionId;
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 /// The same after the setting `read-only` was turned on.
 const READ_ONLY_GRACE_MILLIS: u64 = 2000;
-
-/// How long a return is repeated if its receipt may expire. A later repeat could put the elements
-/// back twice.
-const OLD_LEADER_REPEAT_TIME_MAX: Duration =
-    Duration::from_millis(RECEIPT_LIFETIME_MILLIS).saturating_sub(LEADER_WAIT_MAX);
 
 /// The most bytes of replies that are merged into one undo request.
 const MERGED_BYTES_MAX: usize = 4 << 20;
@@ -154,8 +146,6 @@ pub(super) struct Returns {
     /// The pops that wait for the task of their destination. It sends one request at a time, since
     /// a second could overtake the first, on another link or during a retry.
     waiting: BTreeMap<Destination, VecDeque<Popped>>,
-    /// Some member's version lets all receipts expire.
-    has_old_member: bool,
     /// Counts the requests. The number names a request's receipt.
     last_number: u64,
 }
@@ -198,12 +188,6 @@ impl Returns {
         self.waiting.keys().map(|(slot, ..)| *slot)
     }
 
-    pub(super) fn observe_members(&mut self, members: &Members) {
-        // The features are those of the live members, and an old one may only be cut off.
-        self.has_old_member = !members.supports(KEPT_RECEIPTS)
-            || self.has_old_member && members.nodes.iter().any(|node| !node.state.is_live());
-    }
-
     /// The next pops to undo at a destination, and their number. `None` ends its task.
     fn next(&mut self, destination: &Destination, now: UnixMillis) -> Option<(Popped, u64)> {
         let popped = Popped::merge_first(self.waiting.get_mut(destination)?, now);
@@ -231,24 +215,16 @@ async fn undo_all(destination: Destination) {
 async fn undo(popped: &Popped, id: ReceiptId) {
     let Popped { slot, database, place, expiry, ref reply } = *popped;
     let receipt = &with_shard(|shard| id.key(shard));
-    // `sent_at` is of the first attempt that may have been executed.
-    let (mut sent_at, mut was_repeated) = (task::now().moment, false);
+    let mut was_repeated = false;
     let answer = loop {
         let request = Internal::Return { receipt, place, expiry, reply }.to(slot, database);
         let answer = call::slot(request).await;
-        let (cause, now) = (cause_of(&answer), task::now().moment);
+        let cause = cause_of(&answer);
         let is_unknown = cause == Some(Cause::Unknown);
         was_repeated |= is_unknown;
-        if !was_repeated {
-            sent_at = now;
-        }
-        let is_safe = now.since(sent_at) < OLD_LEADER_REPEAT_TIME_MAX
-            || !with_messaging(|messaging, _| messaging.blocked.returns.has_old_member);
         // A cache may have lost the receipt, and a repeat would bring back deleted elements.
         let may_lack_receipt = is_unknown && with_shard(|shard| shard.env.context.is_cache());
-        if may_lack_receipt
-            || !(is_safe && (is_unknown || cause.is_some_and(Cause::is_temporary_refusal)))
-        {
+        if may_lack_receipt || !(is_unknown || cause.is_some_and(Cause::is_temporary_refusal)) {
             break answer;
         }
         wait::until_retry().await;

@@ -16,7 +16,6 @@ use std::time::Duration;
 use piccolo_command::blocking::Awaited;
 use piccolo_resp::OwnedArgs;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::Question;
 use piccolo_schema::time::Moment;
@@ -124,8 +123,7 @@ pub(super) async fn try_pop(call: &mut BlockingCall) -> bool {
 fn group_of(call: &BlockingCall) -> Option<GroupId> {
     let has_other_leaders = with_shard(|shard| {
         let context = &shard.env.context;
-        context.members.supports(RELEASE_0_5)
-            && (context.shards > 1 || !context.members.peers.is_empty())
+        context.shards > 1 || !context.members.peers.is_empty()
     });
     let lowest_slot = call.runs.iter().map(|run| run.slot).min()?;
     let id = GroupId { database: call.database, awaited: call.blocking.awaited, lowest_slot };

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use piccolo_resp::value;
-use piccolo_schema::features::RELEASE_0_5;
 
 use super::call::{BlockingCall, KeyRun};
 use super::claims::ClaimId;
@@ -165,11 +164,9 @@ async fn first_filled(
                     on_take_answer(call, run, answer);
                 }
                 let count = exists.unwrap_or(0) as usize;
-                // An older leader tells a move only whether its key exists.
-                let is_exact = !call.pops()
-                    && with_shard(|shard| shard.env.context.members.supports(RELEASE_0_5));
                 count > 0
-                    && !(is_exact && skip_if_claimed(call, run, count, first_claim, &mut skipped))
+                    && (call.pops()
+                        || !skip_if_claimed(call, run, count, first_claim, &mut skipped))
             }),
         };
         match is_filled {

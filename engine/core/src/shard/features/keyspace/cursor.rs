@@ -1,9 +1,8 @@
 //! The SCAN cursor: a scan's position, encoded as a number that clients pass back.
 //!
 //! Some clients store it as a double, which is exact below 2^53. So a short cursor has 14 bits of
-//! slot, 20 bits of hash and a marker. Older nodes write and expect long cursors, with 14 bits of
-//! slot and 48 bits of hash. Long cursors are always accepted, because a scan that starts during a
-//! rolling upgrade may outlast it.
+//! slot, 20 bits of hash and a marker. Any other number is read as a long cursor, with 14 bits of
+//! slot and 48 bits of hash.
 
 use piccolo_schema::ids::Slot;
 use piccolo_store::WALK_BITS;
@@ -34,7 +33,8 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    /// Decodes a cursor from a client; zero is the start.
+    /// Decodes a cursor from a client; zero is the start. Any other long cursor comes from another
+    /// node. Only release 0.7.0 sends this.
     pub(crate) fn decode(number: u64) -> Self {
         if number >> SHORT_CURSOR_BITS == 0
             && number & ((1 << SHORT_CURSOR_TAG_BITS) - 1) == SHORT_CURSOR_TAG
@@ -54,17 +54,11 @@ impl Cursor {
         self.slot == slot.number() || self == Self { slot: slot.number() + 1, next_key_hash: 0 }
     }
 
-    /// Encodes the cursor for a client. Set `short` if every node can decode short cursors.
-    pub(super) fn encode(self, short: bool) -> u64 {
-        let slot = u64::from(self.slot);
-        if short {
-            (slot << WALK_BITS | self.next_key_hash >> (u64::BITS - WALK_BITS))
-                << SHORT_CURSOR_TAG_BITS
-                | SHORT_CURSOR_TAG
-        } else {
-            slot << LONG_CURSOR_HASH_BITS
-                | self.next_key_hash >> (u64::BITS - LONG_CURSOR_HASH_BITS)
-        }
+    /// Encodes the cursor for a client.
+    pub(super) fn encode(self) -> u64 {
+        (u64::from(self.slot) << WALK_BITS | self.next_key_hash >> (u64::BITS - WALK_BITS))
+            << SHORT_CURSOR_TAG_BITS
+            | SHORT_CURSOR_TAG
     }
 }
 
@@ -77,20 +71,18 @@ mod tests {
     proptest! {
         #[test]
         fn a_double_holds_a_short_cursor(slot in 0..1_u16 << 14, next_key_hash: u64) {
-            let written = Cursor { slot, next_key_hash }.encode(true);
+            let written = Cursor { slot, next_key_hash }.encode();
             prop_assert_eq!(written as f64 as u64, written);
             prop_assert!(written < 1 << 53);
             let next_key_hash = next_key_hash >> 44 << 44;
             prop_assert_eq!(Cursor::decode(written), Cursor { slot, next_key_hash });
         }
 
-        /// Released versions write and read long cursors.
         #[test]
         fn a_long_cursor_keeps_its_encoding(slot in 32..1_u16 << 14, next_key_hash: u64) {
             let written = u64::from(slot) << 48 | next_key_hash >> 16;
             let read = Cursor { slot, next_key_hash: next_key_hash >> 16 << 16 };
             prop_assert_eq!(Cursor::decode(written), read);
-            prop_assert_eq!(read.encode(false), written);
         }
     }
 

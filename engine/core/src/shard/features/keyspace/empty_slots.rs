@@ -1,4 +1,4 @@
-//! Finds the slots that a [sweep](super::sweep) can skip, by asking each shard, not each slot.
+//! Finds the slots that a [flush](super::sweep) can skip, by asking each shard, not each slot.
 //!
 //! A request goes to the leader of one slot. That shard answers with all slots that it leads, and
 //! with those of them in which a read would find no key now. For these slots that is the moment at

@@ -17,7 +17,6 @@ use piccolo_command::combine::packed::TransferSize;
 use piccolo_command::cross_slot::{Operator, SetCommand};
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_5, TRANSACTIONS};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::locator::Locator;
 use piccolo_store::collection::{Kind, PackedElements};
@@ -29,7 +28,6 @@ use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::encode_command;
 use crate::shard::protocol::write_reply;
 use crate::shard::runtime::call;
-use crate::shard::runtime::task_runner::with_shard;
 use crate::simulation::{Path, Threshold};
 
 /// Maximum slots queried at once. Each may send up to the whole remaining size budget.
@@ -51,9 +49,6 @@ const PROBED_SIZE_FACTOR: i64 = 4;
 /// The most keys in one TOUCH, which keeps the request small.
 const TOUCHED_KEYS_MAX: usize = 64;
 
-/// What all members need to transfer a value in parts.
-pub(crate) const PAGING_FEATURES: u64 = TRANSACTIONS | RELEASE_0_5;
-
 /// Runs the command. Fails with [`Reason::NeedsPages`] if it would transfer more than the limit, or
 /// much more than its result needs. Each source has then been counted as a hit or miss.
 pub(crate) async fn run(
@@ -64,8 +59,7 @@ pub(crate) async fn run(
 ) -> ReplyResult {
     // The command itself counts towards the size limit of the request.
     let own = TransferSize { elements: args.len(), bytes: args.iter().map(<[u8]>::len).sum() };
-    let size_max = if can_page() { GATHERED_SIZE_MAX.get() } else { TransferSize::MAX };
-    let budget = size_max.checked_sub(own);
+    let budget = GATHERED_SIZE_MAX.get().checked_sub(own);
     let mut gather = Gather::new(command, locator, database, args, budget.unwrap_or(own));
     let result =
         if budget.is_some() { gather.run().await } else { Err(GatherError::NeedsCoordinator) };
@@ -78,11 +72,6 @@ pub(crate) async fn run(
         }
         Err(GatherError::Failed(failure)) => Err(failure),
     }
-}
-
-/// Whether all members can transfer a value in parts.
-pub(crate) fn can_page() -> bool {
-    with_shard(|shard| shard.env.context.members.lacking(PAGING_FEATURES) == 0)
 }
 
 /// Why gathering has no reply.
@@ -181,7 +170,6 @@ impl<'a> Gather<'a> {
             && self
                 .needed_size(set, &large)
                 .is_some_and(|needed| needed < size / PROBED_SIZE_FACTOR)
-            && can_page()
         {
             self.probe(set, &parts).await?;
             Path::ProbedSources.count();
@@ -314,7 +302,7 @@ impl<'a> Gather<'a> {
                 && self.is_destination_a_source
                 && part as usize == self.executing_part
             {
-                // An older home has sent absent sources, which it must read when it writes.
+                // The home reads its own sources when it writes.
             } else if let Err(error) =
                 answer.map_err(GatherError::from).and_then(|it| self.add_sources(&it))
             {
@@ -345,12 +333,7 @@ impl<'a> Gather<'a> {
             Wanted::Small => SMALL_SOURCES_SIZE_MAX.get(),
             Wanted::Any => self.transfer_budget,
         };
-        let mut keys = self.keys_of(part);
-        if !can_page() {
-            // An older member would send a repeated source again.
-            keys.dedup();
-        }
-        let keys = keys.into_iter().collect();
+        let keys = self.keys_of(part).into_iter().collect();
         let request =
             Internal::GetSources { elements_max: budget.elements, bytes_max: budget.bytes, keys };
         SlotRequest { task_part_id: part as u32, ..request.to(*slot, self.database) }

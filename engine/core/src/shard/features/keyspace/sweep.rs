@@ -18,7 +18,6 @@ use piccolo_command::sweep::{ScanOptions, check_flush_mode};
 use piccolo_resp::number::parse_u64;
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{EMPTY_SLOTS, RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::locator::Locator;
@@ -88,8 +87,6 @@ pub(crate) struct Scan {
     pub(crate) filter_args: Vec<Vec<u8>>,
     /// Approximate number of keys per slot.
     pub(crate) keys_per_slot: usize,
-    /// Whether every node can decode short cursors.
-    pub(crate) allows_short_cursor: bool,
 }
 
 impl Scan {
@@ -102,10 +99,6 @@ impl Scan {
 /// What the sweeps of a shard depend on, apart from their arguments.
 #[derive(Clone, Debug)]
 pub(crate) struct SweepSettings {
-    /// Whether every member has databases other than 0.
-    pub(crate) has_databases: bool,
-    /// Whether every node can decode SCAN cursors that fit in a double.
-    pub(crate) allows_short_cursor: bool,
     /// The approximate number of keys per slot.
     pub(crate) keys_per_slot: usize,
     /// Each RANDOMKEY takes an id, whose hash is its seed. No other in the cluster has that id.
@@ -122,10 +115,8 @@ impl SweepSettings {
         use piccolo_command::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
         Ok(match sweep {
             DbSize => SweepKind::DbSize,
-            FlushAll if self.has_databases => {
-                check_flush_mode(args, 1).map(|()| SweepKind::FlushAll)?
-            }
-            FlushAll | FlushDb => check_flush_mode(args, 1).map(|()| SweepKind::FlushDb)?,
+            FlushAll => check_flush_mode(args, 1).map(|()| SweepKind::FlushAll)?,
+            FlushDb => check_flush_mode(args, 1).map(|()| SweepKind::FlushDb)?,
             Keys => SweepKind::Keys { pattern: args.get(1).to_vec() },
             RandomKey => {
                 let (ids, hasher) = &self.seeds;
@@ -146,22 +137,9 @@ impl SweepSettings {
         keys_wanted: usize,
         filter_args: Vec<Vec<u8>>,
     ) -> SweepKind {
-        let (&Self { keys_per_slot, allows_short_cursor, .. }, start_cursor) =
-            (self, Cursor::decode(from));
-        let scan =
-            Scan { start_cursor, keys_wanted, filter_args, keys_per_slot, allows_short_cursor };
-        SweepKind::Scan(scan)
+        let (keys_per_slot, start_cursor) = (self.keys_per_slot, Cursor::decode(from));
+        SweepKind::Scan(Scan { start_cursor, keys_wanted, filter_args, keys_per_slot })
     }
-}
-
-/// What a sweep may ask of shards.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum ShardRequests {
-    /// Nothing: it writes, has one slot, or some member is older than 0.5.0.
-    None,
-    /// Only a [`ShardQuery`], as in release 0.5.0.
-    Queries,
-    QueriesAndSweeps,
 }
 
 /// A request to every slot.
@@ -174,7 +152,6 @@ pub(crate) struct Sweep {
     is_spread: bool,
     /// Whether a search for empty slots may still begin.
     may_search: bool,
-    shard_requests: ShardRequests,
     /// The next slots, each with its answer if its shard has given one.
     prefetched: VecDeque<(Slot, Option<Vec<u8>>)>,
     /// The next slot to query; `Slot::COUNT` after the last.
@@ -207,7 +184,6 @@ impl Sweep {
             only_slots: of_database.or(only_slots),
             is_spread: single_slot.is_none(),
             may_search: false,
-            shard_requests: ShardRequests::None,
             prefetched: VecDeque::new(),
             next_slot_number,
             slots_queried: 0,
@@ -238,17 +214,8 @@ impl Sweep {
     /// Returns the reply, or the error of a slot.
     #[expect(clippy::redundant_closure_for_method_calls, reason = "a path fixes one lifetime")]
     pub(crate) async fn run<C: SlotCaller>(mut self, caller: &mut C) -> Result<Vec<u8>, C::Error> {
-        let supports = |feature| with_shard(|shard| shard.env.context.members.supports(feature));
-        self.shard_requests = if !self.is_spread || self.writes() || !supports(RELEASE_0_5) {
-            ShardRequests::None
-        } else if supports(RELEASE_0_6) {
-            ShardRequests::QueriesAndSweeps
-        } else {
-            ShardRequests::Queries
-        };
-        let sweeps_shards = self.shard_requests == ShardRequests::QueriesAndSweeps;
-        self.may_search =
-            sweeps_shards || self.is_spread && !C::HOLDS_LOCKS && supports(EMPTY_SLOTS);
+        let sweeps_shards = self.asks_shards();
+        self.may_search = sweeps_shards || self.is_spread && !C::HOLDS_LOCKS;
         match self.kind {
             SweepKind::DbSize if sweeps_shards => {
                 let (counted, answers) = self.read_all(caller, SweepRead::Count).await?;
@@ -269,7 +236,7 @@ impl Sweep {
                 Ok(task::reply(|reply| self.keys.write(reply)))
             }
             SweepKind::DbSize => {
-                let mut size = if self.asks_shards() { self.count_at_shards().await } else { 0 };
+                let mut size = 0;
                 while let Some(answers) = self.query_next_window(caller).await? {
                     size += answers.iter().filter_map(|it| value::integer(&it.1)).sum::<i64>();
                 }
@@ -299,9 +266,8 @@ impl Sweep {
                 Ok(caller.null_reply())
             }
             SweepKind::Scan(ref scan) => {
-                let allows_short_cursor = scan.allows_short_cursor;
                 let next = self.scan_page(caller, scan.keys_wanted, scan.is_bounded()).await?;
-                let cursor = next.map_or(0, |cursor| cursor.encode(allows_short_cursor));
+                let cursor = next.map_or(0, Cursor::encode);
                 Ok(task::reply(|reply| {
                     reply.array(2);
                     reply.bulk(cursor.to_string().as_bytes());
@@ -312,7 +278,7 @@ impl Sweep {
     }
 
     fn asks_shards(&self) -> bool {
-        self.shard_requests != ShardRequests::None
+        self.is_spread && !self.writes()
     }
 
     /// Reads all slots, at their shards if possible. Returns the number of keys that shards have
@@ -351,14 +317,18 @@ impl Sweep {
     }
 
     /// Leaves only the slots that may have keys, which include the `written` ones.
-    async fn skip_empty_slots(&mut self, access: SweepAccess, written: Vec<Slot>) {
+    async fn skip_empty_slots(&mut self, written: Vec<Slot>) {
         self.may_search = false;
         let slots = self.only_slots.get_or_insert_with(SlotSet::all);
         let written = take_from(slots, written);
-        if self.shard_requests == ShardRequests::QueriesAndSweeps {
-            sweep_shards(&SweepRead::FindEmpty, self.database, slots).await;
-        } else {
-            remove_empty_slots(slots, access, self.database).await;
+        match self.kind {
+            SweepKind::FlushAll => {
+                remove_empty_slots(slots, SweepAccess::FlushAll, self.database).await
+            }
+            SweepKind::FlushDb => {
+                remove_empty_slots(slots, SweepAccess::FlushDatabase, self.database).await
+            }
+            _ => _ = sweep_shards(&SweepRead::FindEmpty, self.database, slots).await,
         }
         slots.extend(written);
     }
@@ -401,8 +371,8 @@ impl Sweep {
         caller: &mut C,
     ) -> Result<Option<Vec<(u16, Vec<u8>)>>, C::Error> {
         if self.prefetched.is_empty() && self.next_slot_number < Slot::COUNT {
-            if let Some(access) = self.access_if_search_is_due() {
-                self.skip_empty_slots(access, caller.written_slots()).await;
+            if self.is_search_due() {
+                self.skip_empty_slots(caller.written_slots()).await;
                 caller.call(Vec::new()).await?;
             }
             self.prefetch().await;
@@ -422,22 +392,6 @@ impl Sweep {
         let complete =
             |(slot, known): (u16, Option<_>)| Some((slot, known.or_else(|| answers.next())?));
         Ok((!window.is_empty()).then(|| window.into_iter().filter_map(complete).collect()))
-    }
-
-    /// The number of keys in the slots whose shards count them. The others remain to be queried.
-    async fn count_at_shards(&mut self) -> i64 {
-        let slots =
-            self.only_slots.take().map_or_else(|| Slot::all().collect(), |mut it| it.take());
-        let query = ShardQuery::send(Question::Count, self.database, &slots, |_| Vec::new());
-        let (query, mut size) = (query.complete().await, 0);
-        for (position, slot) in slots.into_iter().enumerate() {
-            match query.count(position) {
-                Some(count) => size += i64::from(count),
-                None => self.prefetched.push_back((slot, None)),
-            }
-        }
-        self.next_slot_number = Slot::COUNT;
-        size
     }
 
     /// Chooses the next slots, and gets the answers that their shards give at once.
@@ -484,8 +438,8 @@ impl Sweep {
         wanted.min(slots_for(LISTED_KEYS_MAX / 2)).max(at_once)
     }
 
-    /// What the sweep would do in each slot, if a search for empty slots is worthwhile now.
-    fn access_if_search_is_due(&self) -> Option<SweepAccess> {
+    /// Whether a search for empty slots is worthwhile now.
+    fn is_search_due(&self) -> bool {
         let is_sparse =
             usize::from(self.slots_queried) >= SPARSE_SLOTS_PER_KEY_MIN * (self.keys.count + 1);
         // In a small database, most slots of a large page would be empty.
@@ -493,16 +447,10 @@ impl Sweep {
             scan.keys_per_slot == 0 && scan.keys_wanted >= SLOTS_QUERIED_AT_ONCE_MAX.into()
         };
         match &self.kind {
-            _ if !self.may_search => None,
-            SweepKind::FlushAll => Some(SweepAccess::FlushAll),
-            SweepKind::FlushDb => Some(SweepAccess::FlushDatabase),
-            SweepKind::Scan(scan) if scan.is_bounded() || !(is_sparse || has_large_page(scan)) => {
-                None
-            }
-            SweepKind::RandomKey { .. } if self.slots_queried < RANDOM_KEY_SLOTS_BEFORE_SEARCH => {
-                None
-            }
-            _ => Some(SweepAccess::Read),
+            _ if !self.may_search => false,
+            SweepKind::Scan(scan) => !scan.is_bounded() && (is_sparse || has_large_page(scan)),
+            SweepKind::RandomKey { .. } => self.slots_queried >= RANDOM_KEY_SLOTS_BEFORE_SEARCH,
+            _ => true,
         }
     }
 
@@ -582,10 +530,7 @@ fn charge_client(bytes: usize) {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::sync::Arc;
 
-    use piccolo_schema::features::SHORT_CURSORS;
-    use piccolo_schema::ids::NodeId;
     use piccolo_schema::time::Now;
 
     use super::*;
@@ -594,7 +539,6 @@ mod tests {
     use crate::shard::protocol::encode_command;
     use crate::shard::testing::leader;
     use crate::shard::transport::ConnectionId;
-    use crate::shard::{Control, Members, PeerView};
 
     fn round_trip(shard: &mut Shard, client: ConnectionId, words: &[&[u8]]) -> Vec<u8> {
         shard.received(client, &encode_command(words));
@@ -608,36 +552,30 @@ mod tests {
     }
 
     /// All keys are in one slot, far more than fit a page. Some clients store the cursor as a
-    /// double, and a cursor may date from before all nodes supported short ones.
+    /// double.
     #[test]
-    fn a_scan_finds_every_key_though_its_cursors_are_rounded_and_change_their_form() {
+    fn a_scan_finds_every_key_though_its_cursors_are_rounded() {
         let mut shard = leader(Now::default());
         let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
         let keys: BTreeSet<Vec<u8>> = (0..2000).map(|n| format!("{{s}}{n}").into_bytes()).collect();
         for key in &keys {
             assert_eq!(round_trip(&mut shard, client, &[b"SET", key, b"v"]), b"+OK\r\n");
         }
-        for long_pages in [0, 17, 50] {
-            let (mut cursor, mut found, mut pages) = (0.0, BTreeSet::new(), 0);
-            loop {
-                let features = if pages < long_pages { 0 } else { SHORT_CURSORS };
-                let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 9).into() }];
-                let members = Members { peers, features, ..Members::default() };
-                shard.control(Control::Members(Arc::new(members)));
-                let text = (cursor as u64).to_string();
-                let reply = round_trip(&mut shard, client, &[b"SCAN", text.as_bytes()]);
-                let parts: Vec<&[u8]> = value::array_items(&reply).unwrap().collect();
-                let next = value::bulk(parts[0]).and_then(parse_u64).unwrap();
-                assert!(features == 0 || next < 1 << 53, "{next}");
-                let page_keys = value::array_items(parts[1]).unwrap().filter_map(value::bulk);
-                found.extend(page_keys.map(<[u8]>::to_vec));
-                (cursor, pages) = (next as f64, pages + 1);
-                if next == 0 {
-                    break;
-                }
+        let (mut cursor, mut found, mut pages) = (0.0, BTreeSet::new(), 0);
+        loop {
+            let text = (cursor as u64).to_string();
+            let reply = round_trip(&mut shard, client, &[b"SCAN", text.as_bytes()]);
+            let parts: Vec<&[u8]> = value::array_items(&reply).unwrap().collect();
+            let next = value::bulk(parts[0]).and_then(parse_u64).unwrap();
+            assert!(next < 1 << 53, "{next}");
+            let page_keys = value::array_items(parts[1]).unwrap().filter_map(value::bulk);
+            found.extend(page_keys.map(<[u8]>::to_vec));
+            (cursor, pages) = (next as f64, pages + 1);
+            if next == 0 {
+                break;
             }
-            assert!(found == keys && pages < 400, "{} keys in {pages} pages", found.len());
         }
+        assert!(found == keys && pages < 400, "{} keys in {pages} pages", found.len());
     }
 
     #[test]

@@ -4,10 +4,9 @@
 use piccolo_command::blocking::{Blocking, Timeout};
 use piccolo_command::pubsub::{self, Message, MessagingCommand, TopicKind, directory};
 use piccolo_command::spec::Flags;
-use piccolo_command::{Executor, MEMBER_TOO_OLD_ERROR, SessionCommand};
+use piccolo_command::{Executor, SessionCommand};
 use piccolo_resp::{Args, number};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::MESSAGING;
 use piccolo_store::keyspace::{EventClasses, Key};
 
 use super::Messaging;
@@ -75,23 +74,20 @@ impl Messaging {
         call: &Invocation<'_>,
     ) -> Option<DispatchResult> {
         let (client, blocking) = (call.connection_id, Blocking::parse(call.command, &call.args)?);
-        let (waits, all_support_messaging) =
-            (blocking.timeout != Timeout::NoWait, io.env.context.members.supports(MESSAGING));
+        let waits = blocking.timeout != Timeout::NoWait;
         let listener_kind = io.connections.session(client)?.listener_kind;
-        let has_transactions = transactions::are_available(&io.env.context, listener_kind)
-            || is_split_by_locator(listener_kind, call);
+        let has_transactions =
+            transactions::are_available(listener_kind) || is_split_by_locator(listener_kind, call);
         let may_span_slots = if has_transactions {
             waits
         } else {
             blocking.reads_streams() || call.command.flags.contains(Flags::KEY_BY_KEY)
         };
-        if call.slot.map_or(!may_span_slots, |_| !waits) || !waits && !all_support_messaging {
+        if call.slot.map_or(!may_span_slots, |_| !waits) {
             return None;
         }
         io.env.context.uses_messaging = true;
-        if !all_support_messaging {
-            io.connections.send_error(client, MEMBER_TOO_OLD_ERROR);
-        } else if !io.is_answered_or_pause(client) {
+        if !io.is_answered_or_pause(client) {
             return Some(DispatchResult::MustWait);
         } else if waits
             && io.connections.get(client)?.eof_received
@@ -114,14 +110,9 @@ impl Messaging {
         which: MessagingCommand,
     ) -> DispatchResult {
         use MessagingCommand as C;
-        let Invocation { connection_id: client, command, ref args, .. } = *call;
+        let Invocation { connection_id: client, ref args, .. } = *call;
         io.env.context.uses_messaging = true;
         let result = match which {
-            _ if command.flags.contains(Flags::PUBSUB)
-                && !io.env.context.members.supports(MESSAGING) =>
-            {
-                Err(MEMBER_TOO_OLD_ERROR.into())
-            }
             C::Publish(kind) => return self.publish(io, client, kind, args),
             _ if !io.is_answered_or_pause(client) => return DispatchResult::MustWait,
             C::Subscribe(kind) => {
@@ -254,11 +245,7 @@ impl Messaging {
         let id =
             number::parse_i64(args.get(2)).ok_or("ERR value is not an integer or out of range")?;
         let reason = (reason.as_deref() == Some(b"error")).then_some(&b"ERROR"[..]);
-        let shards = if io.env.context.members.supports(MESSAGING) {
-            io.reachable_shards()
-        } else {
-            io.own_shards()
-        };
+        let shards = io.reachable_shards();
         let request = Direct::Unblock { client: id, reason };
         query(io, client, shards, &request, |answers, reply| reply.integer(answers.sum));
         Ok(())
@@ -271,7 +258,6 @@ impl Messaging {
         client: ConnectionId,
         args: &Args<'_>,
     ) -> Result<(), String> {
-        let all_support_messaging = io.env.context.members.supports(MESSAGING);
         let Some(session) = io.connections.session(client) else { return Ok(()) };
         let Some(mut options) = TrackingOptions::parse(args, session.tracking())? else {
             let old = session.pushes.as_mut().and_then(|pushes| pushes.tracking.take());
@@ -280,9 +266,6 @@ impl Messaging {
             io.connections.send_reply(client, |reply| reply.status("OK"));
             return Ok(());
         };
-        if !all_support_messaging {
-            return Err(MEMBER_TOO_OLD_ERROR.into());
-        }
         if let Some(to) = options.redirect {
             // The shard that has the client answers with 1 plus its index, and the others with 0.
             let (shards, request) = (io.own_shards(), Direct::Locate { client: to.client_id });

@@ -1,19 +1,16 @@
 //! Decides a shard's `notify-keyspace-events`. All nodes need the same value: the leader of a key
 //! publishes its events, wherever the subscriber is.
 //!
-//! The stored value overrides the flags, of which the latest wins. While a member lacks stored
-//! settings, CONFIG SET sends its value to every reachable shard with a timestamp, and the newer
-//! nodes then store it. The first shard of each node also sends the value to every peer that cannot
-//! get it from the settings table.
+//! The stored value overrides the flags, of which the latest wins. In a node without stored
+//! settings, CONFIG SET sends its value to every reachable shard with a timestamp. The first shard
+//! of each node also sends the value to every peer that cannot get it from the settings table.
 
 use std::collections::BTreeSet;
 
-use piccolo_schema::features::STORED_SETTINGS;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::EventClasses;
 
-use crate::shard::context::Context;
 use crate::shard::context::settings::storable::EVENTS;
 use crate::shard::features::messaging::with_messaging;
 use crate::shard::protocol::direct::Direct;
@@ -41,12 +38,6 @@ struct Versioned {
     /// A value from a flag has the time zero.
     version: (u64, u64),
     classes: EventClasses,
-}
-
-/// Whether some live member lacks stored settings.
-pub(crate) fn needs_timestamps(Context { members, users, .. }: &Context) -> bool {
-    !members.peers.is_empty() && !members.supports(STORED_SETTINGS)
-        || !users.shared.settings.is_connected()
 }
 
 impl EventSetting {
@@ -94,7 +85,7 @@ impl EventSetting {
             return;
         }
         let classes = settings.value(EVENTS).and_then(|it| EventClasses::parse(it.as_bytes()));
-        // On older nodes too, it wins over another CONFIG SET of the same millisecond.
+        // It wins over another CONFIG SET of the same millisecond.
         self.stored = classes.map(|classes| Versioned { version: (at, u64::MAX), classes });
         self.stored_at_millis = at;
         self.unstored.take_if(|it| it.version.0 <= at);
@@ -126,7 +117,7 @@ impl EventSetting {
             let change =
                 SettingsChange::Assign(vec![Assignment { name: EVENTS, value, made_at_millis }]);
             settings.with_replica(|replica| replica.propose_unless(change, |_| true));
-        } else if self.stored.is_some() && !needs_timestamps(&io.env.context) {
+        } else if self.stored.is_some() && settings.is_connected() {
             return;
         }
         self.notified_nodes.retain(|node| io.env.peers.contains(*node));

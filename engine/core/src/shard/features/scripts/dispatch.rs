@@ -227,7 +227,7 @@ impl ScriptDispatch<'_> {
         };
         let has_unknown_reads = session.tracks_reads()
             && slots.scripts.reads(&env.context.hasher, text, &call.args) == ScriptReads::AnyKeys
-            && transactions::are_available(&env.context, session.listener_kind);
+            && transactions::are_available(session.listener_kind);
         let call = &Invocation { slot, resp_bytes, ..**call };
         Ok(if session.transaction.is_some() {
             clients.queue(slots, env, call, answer)
@@ -393,7 +393,7 @@ fn may_span_slots(
     args: &Args<'_>,
 ) -> bool {
     transactions::may_reach_other_slots(context, &mut slots.scripts, database, text, args)
-        && transactions::are_available(context, listener_kind)
+        && transactions::are_available(listener_kind)
 }
 
 /// Whether `input` starts with a complete command that has an argument with this hashtag.

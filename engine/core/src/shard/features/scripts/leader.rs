@@ -11,7 +11,6 @@ use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::run::any_command;
 use piccolo_command::script::ScriptingState;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{FUNCTIONS, has};
 use piccolo_schema::ids::{Era, Slot, Term, Version};
 use piccolo_schema::shard_message::code::Revision;
 use piccolo_schema::time::Moment;
@@ -113,7 +112,7 @@ impl LibraryLeases {
 /// Upgrades the data directory's format if this internal command stores a library.
 #[inline(never)]
 pub(crate) fn raise_format_if_storing_library(replicas: &mut Replicas, slot: Slot, body: &[u8]) {
-    let stores_library = |it: &Command| has(it.requires(), FUNCTIONS) && it.needs_memory();
+    let stores_library = |it: &Command| it.name == "library.store";
     if let Some(disk) = &mut replicas.feed.disk
         && slot == stored::slot()
         && any_command(Kind::Internal.into(), body, stores_library)

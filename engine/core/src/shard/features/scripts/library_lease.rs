@@ -3,7 +3,6 @@
 
 use piccolo_command::function::{Message, stored};
 use piccolo_command::pubsub::directory::ShardAddress;
-use piccolo_schema::features::FUNCTIONS;
 
 use super::code_exchange;
 use crate::shard::clients::Clients;
@@ -35,9 +34,7 @@ impl Clients {
         loop {
             self.receive_library_messages(slots, env);
             let mut messages = slots.library_leases.answer_library_polls(&mut slots.replicas, env);
-            if env.context.members.supports(FUNCTIONS)
-                && let Some(poll) = slots.scripts.libraries.lock().take_poll(env.context.now.moment)
-            {
+            if let Some(poll) = slots.scripts.libraries.lock().take_poll(env.context.now.moment) {
                 let node = leader_of(slots, &env.context, stored::slot());
                 messages.push((ShardAddress { node, shard: stored::slot().number() }, poll));
             }

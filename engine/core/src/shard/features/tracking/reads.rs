@@ -102,8 +102,7 @@ impl Tracking {
             }
             Some(ScriptReads::AnyKeys) => {
                 let port = io.connections.session(client).map(|session| session.listener_kind);
-                let has_coordinator =
-                    port.is_some_and(|it| transactions::are_available(context, it));
+                let has_coordinator = port.is_some_and(|it| transactions::are_available(it));
                 if !has_coordinator {
                     self.invalidations.add_flush(client);
                 }

@@ -15,7 +15,6 @@ use crate::shard::clients::dispatch::moved::{differ, hash_slots};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Atomicity;
-use crate::shard::features::keyspace::gather::PAGING_FEATURES;
 
 /// How a client's command runs.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +79,7 @@ pub(crate) fn plan_command(
     match slot {
         Some(_)
             if sorts_across_slots(&context.locator, command, args, database)
-                && are_available(context, listener_kind) =>
+                && are_available(listener_kind) =>
         {
             CommandPlan::Coordinator
         }
@@ -115,7 +114,7 @@ pub(super) fn plan_call(
         // SORT needs pages only for a large source, which the last arms decide.
         (_, Some(plan)) if plan != CrossSlotPlan::Sort => CallPlan::CrossSlot(plan),
         _ if command.is_all_or_nothing() => CallPlan::AllOrNothing,
-        (TaskPlan::Gather, _) if context.members.lacking(PAGING_FEATURES) == 0 => {
+        (TaskPlan::Gather, _) => {
             // A forwarded command does not say which plan its client's shard has chosen.
             let has_gathered =
                 is_alone && !needs_coordinator(context, command, args, ListenerKind::Client);
@@ -178,5 +177,5 @@ fn needs_coordinator(
     let is_atomic = command.is_atomic_across_slots()
         || has_keys && context.settings.atomicity == Atomicity::All
         || combines_in_one_hash_slot();
-    is_atomic && are_available(context, listener_kind)
+    is_atomic && are_available(listener_kind)
 }

@@ -231,10 +231,6 @@ impl Coordinator {
     }
 }
 
-fn all_support(feature: u64) -> bool {
-    with_shard(|shard| shard.env.context.members.supports(feature))
-}
-
 /// Whether a queued command has the Pub/Sub flag, as PUBLISH and SPUBLISH do.
 pub(super) fn is_publish(queued: &QueuedCommand) -> bool {
     queued.command.flags.contains(Flags::PUBSUB)

@@ -4,7 +4,6 @@ use piccolo_command::Command;
 use piccolo_command::script::{Caller, ScriptingState};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::TRANSACTIONS;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::locator::Locator;
 
@@ -16,7 +15,7 @@ use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::session::{ListenerKind, Session};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::features::keyspace::gather::{self, can_page, too_large};
+use crate::shard::features::keyspace::gather;
 use crate::shard::features::keyspace::sweep::dispatch::sweep_settings;
 use crate::shard::features::transactions::local::{
     can_run_at_once, has_watched_key_changed, run_at_once,
@@ -32,8 +31,8 @@ use crate::shard::transport::ConnectionId;
 /// Whether a client of this port can have transactions across slots. The cluster port keeps the
 /// rules of Redis Cluster.
 #[inline]
-pub(crate) fn are_available(context: &Context, listener_kind: ListenerKind) -> bool {
-    listener_kind == ListenerKind::Client && context.members.supports(TRANSACTIONS)
+pub(crate) fn are_available(listener_kind: ListenerKind) -> bool {
+    listener_kind == ListenerKind::Client
 }
 
 /// Whether a script's database lets it use other slots. In one of `--single-slot-databases`, only
@@ -184,9 +183,6 @@ pub(crate) fn gather_task(
         let result = gather::run(command, &locator, database, kept.args()).await;
         if cause_of(&result) != Some(Cause::Refused(Reason::NeedsPages)) {
             return result;
-        }
-        if !can_page() {
-            return Err(too_large());
         }
         let encoded_resp = encode_command(&kept.args().iter().collect::<Vec<_>>());
         let precomputed_reply = Vec::new();

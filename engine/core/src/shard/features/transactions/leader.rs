@@ -40,7 +40,6 @@ use std::time::Duration;
 
 use piccolo_command::script::ScriptingState;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::TRANSACTIONS;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::channel_name::ChannelName;
 use piccolo_schema::time::Moment;
@@ -53,7 +52,6 @@ use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::features::pubsub::leader::markers::{MarkerKey, are_markers_in_use};
 use crate::shard::features::pubsub::leader::{leadership, reply_after_earlier_messages};
-use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::protocol::loss::Loss;
 use crate::shard::protocol::step::StepAnswer::{self, Done, Lost, Running};
@@ -144,11 +142,6 @@ impl Participant<'_> {
                 return self.keep_locks(head, id, Loss::all_channels(), requester);
             }
             (Step::AwaitVote(id), _) => return self.await_vote(head, requester, id),
-            (Step::Prepare { .. } | Step::Commit { .. }, _)
-                if !self.env.context.members.supports(TRANSACTIONS) =>
-            {
-                return self.env.refuse(requester, ClusterError::MemberLacksFeature);
-            }
             (step, _) => self.execute_protocol_step(step),
         };
         self.end_step(head, requester, answer, voting);

@@ -4,7 +4,6 @@
 
 use piccolo_command::script::declared_keys;
 use piccolo_command::{Command, Place, SessionCommand};
-use piccolo_schema::features::TRANSACTION_BATCHES;
 use piccolo_schema::ids::Slot;
 
 use super::coordinator::pipelined;
@@ -128,9 +127,8 @@ pub(super) fn can_add(
         with_args(call.following_input, |next| piccolo_command::resolve(next).is_ok_and(may_join))
     };
     !context.members.peers.is_empty()
-        && context.members.supports(TRANSACTION_BATCHES)
         && !context.switches.no_batches
-        && are_available(context, session.listener_kind)
+        && are_available(session.listener_kind)
         && !context.is_full()
         && session.pushes.is_none()
         && bytes <= MEMBER_BYTES_MAX

@@ -5,7 +5,6 @@
 
 use piccolo_command::Place;
 use piccolo_command::script::{Locality, ScriptingState};
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
 
@@ -86,17 +85,16 @@ pub(crate) fn joins_pipeline(
         && !transaction.has_queueing_error
         && session.watched.len() == 0
         && (qualifies(&context.locator, commands.clone(), &[])
-            || can_join_at_leader(context, &transaction.commands))
+            || can_join_at_leader(&transaction.commands))
         && (context.settings.atomicity != Atomicity::Watch
             || shared_slot(&context.locator, commands, &[]).is_some())
         && slots.predicted_refusal_of_any(context, encoded).is_none()
 }
 
 /// Whether a transaction that is not simple needs a coordinator, and only for its keys.
-fn can_join_at_leader(context: &Context, commands: &[QueuedCommand]) -> bool {
+fn can_join_at_leader(commands: &[QueuedCommand]) -> bool {
     let with_keys = commands.iter().filter(|queued| !is_publish(queued));
-    context.members.supports(RELEASE_0_6)
-        && can_be_submitted(commands.iter(), &[])
+    can_be_submitted(commands.iter(), &[])
         && with_keys
             .clone()
             .all(|queued| matches!(queued.command.place, Place::Slot(_) | Place::Split(..)))
@@ -123,7 +121,7 @@ pub(crate) fn plan_exec(
         // A cluster client expects the keys of one hash slot to change atomically.
         spans_slots(queue, watched)
     } else {
-        are_available(&env.context, listener_kind)
+        are_available(listener_kind)
             && exec_needs_coordinator(&env.context, &mut slots.scripts, queue, watched)
     };
     if !is_atomic {
@@ -161,7 +159,7 @@ pub(super) fn plan_pipeline<'a>(
     // A script in one slot may do what one across slots cannot, such as calling from a callback.
     match members.take_while(|member| member.script().is_none() || member.slot().is_none()).count()
     {
-        count @ 2.. if context.members.supports(RELEASE_0_6) => PipelinePlan::AtLeader(count),
+        count @ 2.. => PipelinePlan::AtLeader(count),
         _ => PipelinePlan::Coordinator,
     }
 }

@@ -11,7 +11,6 @@ use piccolo_command::script::Caller;
 use piccolo_command::{Command, Place};
 use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
-use piccolo_schema::features::RELEASE_0_6;
 
 use super::checks::record_refusal;
 use crate::shard::clients::reply_order::dependencies::DeferredCommand;
@@ -171,8 +170,7 @@ impl Check<'_> {
             });
         }
         let option = user.required_option(command, args).map(str::as_bytes);
-        let is_known = self.context.members.supports(RELEASE_0_6);
-        Ok(option.filter(|option| is_known && args.get(args.len() - 1) != *option))
+        Ok(option.filter(|option| args.get(args.len() - 1) != *option))
     }
 
     /// The request that replaces that of a deferred command, unless it is refused already.

@@ -8,7 +8,6 @@ use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::spec::{Flags, Group};
 use piccolo_command::{Command, Place, SessionCommand, glob, secrets};
 use piccolo_resp::{Args, Span};
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::time::Moment;
 
 use crate::shard::clients::client_list::own_client_list_line;
@@ -194,17 +193,9 @@ fn gives_access(context: &Context, call: &Invocation<'_>) -> bool {
 
 /// The command with the option that its user's permissions require, if they require one.
 #[inline]
-pub(crate) fn restricted_command(
-    context: &Context,
-    session: &Session,
-    call: &Invocation<'_>,
-) -> Option<Vec<u8>> {
+pub(crate) fn restricted_command(session: &Session, call: &Invocation<'_>) -> Option<Vec<u8>> {
     let option = session.login.user.as_ref()?.required_option(call.command, &call.args)?;
-    // An older leader would refuse the option, even for a document.
-    context
-        .members
-        .supports(RELEASE_0_6)
-        .then(|| encode_command(&call.args.iter().chain([option.as_bytes()]).collect::<Vec<_>>()))
+    Some(encode_command(&call.args.iter().chain([option.as_bytes()]).collect::<Vec<_>>()))
 }
 
 impl Context {

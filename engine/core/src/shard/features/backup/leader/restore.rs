@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use piccolo_command::footprint::Footprint;
-use piccolo_schema::features::MODULE_TYPES;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
@@ -46,8 +45,6 @@ pub(super) const RECORD_BYTES_MAX: usize = 3 * CHANGE_BYTES_MAX;
 
 pub(super) const MALFORMED_ERROR: &[u8] =
     b"-ERR the records are malformed, or do not fit their slot\r\n";
-const OLD_MEMBER_ERROR: &[u8] = b"-ERR a member of the cluster runs a version without JSON \
-    documents and Bloom filters: upgrade every node, and remove any --compatible-with\r\n";
 const NEWER_EDIT_ERROR: &[u8] = b"-ERR a member of the cluster cannot read the changes in this \
     backup: restore it with the version of piccolo that the backed up nodes ran\r\n";
 const LOCKED_ERROR: &[u8] = b"-TRYAGAIN a transaction or another restore has locked a slot\r\n";
@@ -210,9 +207,6 @@ pub(super) fn whole_record_bytes(
     while let Ok(Some((database, record))) = records::take_next(&mut rest) {
         if !is_in_slot(&context.locator, slot, database, &record) {
             return Err(MALFORMED_ERROR);
-        }
-        if record.has_module_type() && !context.members.supports(MODULE_TYPES) {
-            return Err(OLD_MEMBER_ERROR);
         }
         if !context.members.supports(record.required_features()) {
             return Err(NEWER_EDIT_ERROR);

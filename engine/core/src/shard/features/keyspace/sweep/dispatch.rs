@@ -1,7 +1,5 @@
 //! The settings and the slots of the sweeps for DBSIZE, FLUSHALL, KEYS, RANDOMKEY and SCAN.
 
-use piccolo_command::databases::SCRIPT_FEATURES;
-use piccolo_schema::features;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::{hashtag, slot_of};
 use piccolo_store::slot_set::SlotSet;
@@ -15,8 +13,6 @@ use crate::shard::slots::Slots;
 /// What a sweep that starts now needs to know of this shard.
 pub(crate) fn sweep_settings(context: &Context) -> SweepSettings {
     SweepSettings {
-        has_databases: context.members.supports(SCRIPT_FEATURES),
-        allows_short_cursor: context.members.supports(features::SHORT_CURSORS),
         keys_per_slot: average_keys_per_slot(context),
         seeds: (context.attempt_ids.clone(), context.hasher),
     }

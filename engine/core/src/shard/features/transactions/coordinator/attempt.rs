@@ -17,12 +17,11 @@ use std::time::Duration;
 
 use piccolo_command::pubsub::Message;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_7, RELEASE_0_8, TRANSACTION_TIME};
+use piccolo_schema::features::RELEASE_0_8;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::{CommitStep, ShardMessage};
 use piccolo_schema::time::{Moment, UnixMillis};
 
-use super::all_support;
 use super::retries::EarlierAttempts;
 use super::time::{AttemptTime, TimeChoice};
 use crate::shard::features::transactions::leader::KEPT_LOCKS_TIME_MIN;
@@ -206,8 +205,7 @@ impl Attempt {
         if self.participants.is_empty() {
             self.wait_for_slots(&earlier.contended_slots).await?;
         }
-        let choice = if all_support(TRANSACTION_TIME) { earlier.time } else { TimeChoice::PerSlot };
-        self.time = AttemptTime::new(choice, task::now());
+        self.time = AttemptTime::new(earlier.time, task::now());
         Ok(())
     }
 
@@ -389,12 +387,8 @@ impl Attempt {
         messages: &[Message],
     ) -> Result<Vec<Leadership>, AttemptError> {
         let loss = Loss::of_messages(messages.iter(), task::now().moment);
-        let steps = if all_support(RELEASE_0_7) {
-            let step = ShardMessage::CommitStep(self.id.0, CommitStep::KeepLocks(loss.channels()));
-            self.participants.keys().map(|slot| message::to(&step, *slot)).collect()
-        } else {
-            self.requests(&Step::RenewUntilPublished(self.id))
-        };
+        let step = ShardMessage::CommitStep(self.id.0, CommitStep::KeepLocks(loss.channels()));
+        let steps = self.participants.keys().map(|slot| message::to(&step, *slot)).collect();
         self.messages = Some(loss);
         let decode = |answer: StepResult| match answer {
             Ok((StepAnswer::Done, rest)) => Leadership::decode(&rest).ok_or(AttemptError::Lost),
@@ -425,7 +419,9 @@ impl Attempt {
     }
 
     fn release_kept_locks(&self) {
-        if self.has_unconfirmed_messages && all_support(RELEASE_0_8) {
+        if self.has_unconfirmed_messages
+            && with_shard(|shard| shard.env.context.members.supports(RELEASE_0_8))
+        {
             // This node may crash before it has reported the loss, so the marker must stay.
             let step = ShardMessage::CommitStep(self.id.0, CommitStep::ReleaseUnconfirmed);
             send_in_background(

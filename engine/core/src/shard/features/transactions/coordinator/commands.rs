@@ -31,7 +31,7 @@ use super::attempt::{Attempt, AttemptError};
 use super::values::{Lookup, MESSAGE_BYTES, NEW_KEY, Pages, Value, Values};
 use super::{Coordinator, values};
 use crate::shard::features::keyspace::cross_slot::pop_task;
-use crate::shard::features::keyspace::gather::{self, can_page};
+use crate::shard::features::keyspace::gather;
 use crate::shard::features::keyspace::split::Split;
 use crate::shard::features::transactions::command_plan::{
     CallPlan, PagedPlan, TaskPlan, plan_call,
@@ -78,9 +78,7 @@ impl Call<'_> {
     pub(super) async fn run_as(&mut self, plan: CallPlan) -> Outcome {
         let Self { command, args, .. } = *self;
         // An old leader would call a script's new command malformed.
-        if command
-            .needs_upgrade(&args, with_shard(|shard| shard.env.context.members.lacking(SUPPORTED)))
-        {
+        if command.needs_upgrade(with_shard(|shard| shard.env.context.members.lacking(SUPPORTED))) {
             return Ok(error_reply(MEMBER_TOO_OLD_ERROR));
         }
         match plan {
@@ -131,7 +129,7 @@ impl Call<'_> {
             gather::run(command, &locator, database, kept.args()).await
         });
         match self.run_task(task).await? {
-            Err(Failure { cause: Cause::Refused(Reason::NeedsPages), .. }) if can_page() => {
+            Err(Failure { cause: Cause::Refused(Reason::NeedsPages), .. }) => {
                 self.combine_in_pages(PagedPlan::of(command, &args), Lookup::Uncounted).await
             }
             result => Ok(into_reply(result)),
@@ -248,10 +246,6 @@ impl Call<'_> {
         };
         let source_database = std::mem::replace(&mut self.database, database);
         let is_taken = !replaces && self.exists(to).await?;
-        // An older member would send the whole value, which may be too large.
-        if is_taken && !can_page() {
-            return Ok(b":0\r\n".into());
-        }
         self.database = source_database;
         let bytes_max = if is_taken { 0 } else { MESSAGE_BYTES.get() };
         let source = self.values().open_one(from, bytes_max, Lookup::Counted).await?;

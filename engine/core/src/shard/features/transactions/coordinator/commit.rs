@@ -4,12 +4,11 @@
 //! on besides its keys is confirmed here. The comments cite `docs/internals/two-phase-commit.md`.
 
 use piccolo_command::function::Catalog;
-use piccolo_schema::features::ORDERED_MESSAGES;
 use piccolo_schema::time::Moment;
 
+use super::Coordinator;
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
-use super::{Coordinator, all_support};
 use crate::shard::features::messaging::with_messaging;
 use crate::shard::features::scripts::libraries::with_libraries;
 use crate::shard::mesh::work::PeerWrite;
@@ -45,7 +44,7 @@ impl Coordinator {
         attempt.confirm_time(conditions.may_await_clock).await?;
 
         // "Messages": a later transaction on these keys must not publish before this one.
-        if !executed.messages.is_empty() && all_support(ORDERED_MESSAGES) {
+        if !executed.messages.is_empty() {
             executed.leaderships =
                 Some(attempt.keep_locks_until_published(&executed.messages).await?);
         }
@@ -86,7 +85,7 @@ impl Coordinator {
             attempt.finish().await;
             replies
         } else {
-            // There are no messages, or a member is too old to keep its locks for them.
+            // There are no messages.
             attempt.finish().await;
             executed.publish().await
         }

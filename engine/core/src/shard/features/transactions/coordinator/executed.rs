@@ -27,7 +27,7 @@ pub(super) struct Executed {
     pub(super) reply_bytes: usize,
     /// The Pub/Sub messages to publish after the commit.
     pub(super) messages: Vec<Message>,
-    /// The terms of the slots that stay locked for the messages. Needs `ORDERED_MESSAGES`.
+    /// The terms of the slots that stay locked for the messages.
     pub(super) leaderships: Option<Vec<Leadership>>,
     /// The keys that scripts have read, for client tracking.
     /// Empty unless the client tracks its reads.

@@ -8,14 +8,12 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::time::Moment;
 
 use super::attempt::history::History;
 use super::attempt::pass::{Mode, Pass};
 use super::attempt::{Attempt, AttemptError};
 use super::executed::Executed;
-use super::forwarded::common_leader;
 use super::{Coordinator, Program, is_publish, on_copies};
 use crate::shard::features::transactions::member::is_simple;
 use crate::shard::runtime::task_runner::with_shard;
@@ -34,17 +32,6 @@ const GROWTH_CALLS_MIN: usize = 8;
 const GUESSING_SCRIPTS_MAX: usize = 32;
 /// The shard reads its clock once per turn. So a turn ends after this CPU time of scripts.
 const SCRIPT_TIME_PER_TURN: Duration = Duration::from_millis(1);
-
-/// Whether the leaders can execute `Replace`. Beside a node of an older release, that needs
-/// gathered leaders.
-pub(super) fn can_guess() -> bool {
-    with_shard(|shard| {
-        let context = &shard.env.context;
-        !context.switches.no_guesses
-            && (context.members.supports(RELEASE_0_6)
-                || common_leader(shard.slots, &[]) == Some(context.me))
-    })
-}
 
 /// The passes of one attempt.
 pub(super) struct Passes<'a> {

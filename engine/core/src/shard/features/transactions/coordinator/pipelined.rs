@@ -6,13 +6,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::Slot;
 
 use super::batch::{Batch, Outcome};
 use super::permission::{check_again, is_write_for_pause};
 use super::retries::EarlierAttempts;
-use super::{Coordinator, Program, all_support};
+use super::{Coordinator, Program};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::session::Pause;
 use crate::shard::context::settings::PipelineOrder;
@@ -226,7 +225,7 @@ impl Runner {
             // The next calls of that script probably leave their slot too.
             self.members[0].member.leaves_slot = true;
             let script = coordinator.hash_of_script(&Program::of(&self.members[0].member));
-            if answered_count == 0 && all_support(RELEASE_0_6) {
+            if answered_count == 0 {
                 self.mark_leaving_scripts(|program| coordinator.hash_of_script(program) == script);
                 let leaving = self.members.iter().take_while(|waiting| waiting.member.leaves_slot);
                 self.sequence_members_max = members_max.min(leaving.count());

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
@@ -54,7 +53,6 @@ impl Queues {
         // If this node leads all its slots, it was sent to save round trips, and needs no batch.
         let is_forwarded = submission.requester.is_remote()
             && submission.position.is_none()
-            && env.context.members.supports(RELEASE_0_5)
             && common_leader(replicas, &submission.slots) == Some(env.context.me);
         if is_forwarded {
             self.add_forwarded(connections, env, submission);

@@ -9,9 +9,9 @@ use super::Coordinator;
 use super::attempt::{Attempt, AttemptError};
 use super::commit::{Conditions, confirm_awaited};
 use super::executed::Executed;
-use super::passes::can_guess;
 use super::time::TimeChoice;
 use crate::shard::protocol::failure::Failure;
+use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, wait};
 
 /// What commits as one: a [single](super::single) transaction, or a [batch](super::batch).
@@ -90,7 +90,7 @@ pub(in crate::shard::features::transactions) struct EarlierAttempts {
 impl EarlierAttempts {
     /// Whether the next attempt runs its scripts on guessed replies.
     pub(super) fn may_guess(&self) -> bool {
-        !self.is_guessing_refused && can_guess()
+        !self.is_guessing_refused && !with_shard(|shard| shard.env.context.switches.no_guesses)
     }
 }
 

@@ -5,16 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6, TRANSACTION_BATCHES};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::hashtag;
 use piccolo_schema::time::Moment;
 
 use super::forwarded::{common_leader, queue_here};
-use super::{Coordinator, Program, all_support, is_publish, split_exec_reply};
+use super::{Coordinator, Program, split_exec_reply};
 use crate::shard::clients::Clients;
 use crate::shard::features::transactions::member::{
-    MEMBER_BYTES_MAX, can_be_submitted, known_slots, qualifies, size,
+    MEMBER_BYTES_MAX, can_be_submitted, known_slots, size,
 };
 use crate::shard::protocol::SlotRequest;
 use crate::shard::protocol::failure::{Cause, Failure, Reason, ReplyResult};
@@ -68,15 +67,8 @@ impl Coordinator {
         if program.script().is_some() && self.must_keep_scripts() {
             return None;
         }
-        let is_current = all_support(RELEASE_0_5);
-        let is_understood = if is_current {
-            can_be_submitted(commands.clone(), watched)
-                && (all_support(RELEASE_0_6) || !commands.clone().any(is_publish))
-        } else {
-            qualifies(&self.locator, commands.clone(), watched)
-        };
         let is_off = with_clients(|_, _, env| env.context.switches.no_batches);
-        if is_off || !is_understood || !all_support(TRANSACTION_BATCHES) {
+        if is_off || !can_be_submitted(commands.clone(), watched) {
             return None;
         }
         let known = known_slots(&self.locator, commands, watched);
@@ -85,7 +77,7 @@ impl Coordinator {
             let is_led_by_peer = with_clients(|_, slots, env| {
                 common_leader(slots, &known).is_some_and(|node| node != env.context.me)
             });
-            let forwards = is_led_by_peer && is_current && !self.is_forwarded();
+            let forwards = is_led_by_peer && !self.is_forwarded();
             forwards.then(|| known.first().copied().unwrap_or_default())
         })
     }

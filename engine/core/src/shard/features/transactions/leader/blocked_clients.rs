@@ -11,9 +11,7 @@ use piccolo_command::blocking::take::Receipt;
 use piccolo_command::blocking::{Awaited, Blocking};
 use piccolo_resp::value;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::link::RequestKind;
-use piccolo_schema::shard_message::BlockedClients;
 
 use super::Participant;
 use super::execution::UNCOUNTED_STEP;
@@ -115,10 +113,8 @@ impl Participant<'_> {
     /// Whether a client would have to be served before a command that follows a write.
     pub(crate) fn has_blocked_client(&mut self, id: AttemptId) -> bool {
         let mut holders = Locks::of(self.local_slot()).into_iter().flat_map(|locks| &locks.holders);
-        // Otherwise one step may have the commands of several members.
-        if holders.any(|holder| holder.id == id && !holder.writes.records.is_empty())
-            && self.env.context.members.supports(RELEASE_0_6)
-        {
+        // Without earlier writes, one step may have the commands of several members.
+        if holders.any(|holder| holder.id == id && !holder.writes.records.is_empty()) {
             return self.serve_blocked_clients(id).is_some();
         }
         let holders = Locks::of(self.local_slot()).into_iter().flat_map(|locks| &locks.holders);
@@ -126,11 +122,6 @@ impl Participant<'_> {
             holders.flat_map(|holder| holder.woken_clients.unserved()).next().is_some();
         let standing = self.replicas.observers.standing.as_ref();
         has_woken_client || standing.is_some_and(|standing| standing.has_waiter_in(self.slot))
-    }
-
-    /// The answer for a batch of release 0.5.0, which ends if a client can be served.
-    pub(crate) fn check_blocked_clients(&mut self, id: AttemptId) -> BlockedClients {
-        self.find_filled_key(id).err().unwrap_or(BlockedClients::Servable)
     }
 
     /// Lets the blocked clients pop from an attempt's writes so far.
@@ -141,7 +132,7 @@ impl Participant<'_> {
         }
         match self.find_filled_key(id) {
             Ok(key) => Some(Unserved::UntilWoken(key)),
-            Err(clients) => (clients == BlockedClients::Servable).then_some(Unserved::UntilCommit),
+            Err(is_servable) => is_servable.then_some(Unserved::UntilCommit),
         }
     }
 
@@ -205,12 +196,7 @@ impl Participant<'_> {
         };
         let wait = (work.head.source.node, work.head.source.shard, wait);
         let batch = standing.waiter_of(wait).and_then(|waiter| standing.waiters.take_batch(waiter));
-        let can_pop = |id: &AttemptId| {
-            mode == TakeMode::First
-                && self.env.context.members.supports(RELEASE_0_5)
-                && !self.env.peers.lacks(work.head.source.node, RELEASE_0_5)
-                && self.is_executing(*id)
-        };
+        let can_pop = |id: &AttemptId| mode == TakeMode::First && self.is_executing(*id);
         let Some(holder) = batch.filter(can_pop).and_then(|id| self.locks().holder(id)) else {
             return false;
         };
@@ -262,32 +248,31 @@ impl Participant<'_> {
                 })
     }
 
-    /// Without such a key, returns the state of the blocked clients: in doubt, `Servable`.
-    fn find_filled_key(&mut self, id: AttemptId) -> Result<FilledKey, BlockedClients> {
-        use BlockedClients::Servable;
+    /// Without such a key, returns whether a blocked client can be served: in doubt, true.
+    fn find_filled_key(&mut self, id: AttemptId) -> Result<FilledKey, bool> {
         if !self.is_executing(id) {
-            return Err(Servable);
+            return Err(true);
         }
         let Self { ref mut replicas, slot, slot_index, .. } = *self;
         let locks = Locks::of_mut(&mut replicas.local_slots[slot_index].transition_state);
-        let holder = locks.and_then(|locks| locks.holder(id)).ok_or(Servable)?;
+        let holder = locks.and_then(|locks| locks.holder(id)).ok_or(true)?;
         let standing = replicas.observers.standing.iter();
         let awaited = standing
             .flat_map(|standing| standing.waiters.keys_of_holding_waiters(keys_of_slot(slot)));
         let awaited: Vec<_> = awaited.take(AWAITED_KEYS_MAX + 1).collect();
         match awaited.len() {
-            0 => return Err(BlockedClients::None),
+            0 => return Err(false),
             1..=AWAITED_KEYS_MAX => {}
-            _ => return Err(Servable),
+            _ => return Err(true),
         }
         let changed = awaited.iter().filter(|key| holder.writes.may_change(key.key));
         let changed: Vec<_> = changed.map(|key| (key.id, key.key.to_vec(), key.awaited)).collect();
         for (key_id, key, awaited) in changed {
-            if let length @ 1.. = self.length_of(id, key_id.1, &key, awaited).ok_or(Servable)? {
+            if let length @ 1.. = self.length_of(id, key_id.1, &key, awaited).ok_or(true)? {
                 return Ok(FilledKey { id: key_id, key, awaited, length: length as usize });
             }
         }
-        Err(BlockedClients::Waiting)
+        Err(false)
     }
 
     /// `None` for a stream, since even its deletion can end a wait.

@@ -433,14 +433,7 @@ pub(crate) fn execution<'a>(
     argument_spans: &'a mut Vec<Span>,
     scripts: &'a mut ScriptingState,
 ) -> Execution<'a> {
-    Execution {
-        slot,
-        body,
-        oom_error: None,
-        cluster_supports_databases: true,
-        argument_spans,
-        scripts,
-    }
+    Execution { slot, body, oom_error: None, argument_spans, scripts }
 }
 
 /// Checks that a shard with `kept_bytes` of records may keep `bytes` more. A commit copies

@@ -68,13 +68,11 @@ impl Participant<'_> {
         if let Some(error) = fault.or_else(|| self.replicas.read_only_error(&self.env.context)) {
             return Err(error);
         }
-        // Rule 6: an older member would never delete a hidden key.
-        let (now, is_supported) =
-            (self.env.context.now.moment, self.env.context.all_members_have_0_6());
+        let now = self.env.context.now.moment;
         let is_next = |holder: &&mut LockHolder| {
             holder.steps.len() == page.step_count as usize && holder.decision_slot.is_none()
         };
-        let Some(holder) = self.locks().holder(id).filter(is_next).filter(|_| is_supported) else {
+        let Some(holder) = self.locks().holder(id).filter(is_next) else {
             return Ok((Lost, Durability::None));
         };
         holder.active_at = now;

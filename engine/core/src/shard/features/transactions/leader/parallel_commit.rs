@@ -11,7 +11,6 @@
 //! | `Cancel` | `Skipped` if this very step has aborted the attempt |
 
 use piccolo_ring::group::Group;
-use piccolo_schema::features::PARALLEL_COMMIT;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::CommitStep;
 use piccolo_wal::SyncPolicy;
@@ -35,13 +34,9 @@ const STAGED_BYTES_MAX: usize = 1 << 20;
 /// The answer to a step, and what that answer waits for.
 pub(super) type Vote = (StepAnswer, Durability);
 
-/// Whether every node that may come to lead a slot can finish a staged transaction. In a cache,
-/// a missing intent may have been lost with its slot, and so does not prove an abort.
+/// In a cache, a missing intent may have been lost with its slot, and so does not prove an abort.
 pub(crate) fn is_supported(context: &Context) -> bool {
-    context.members.supports(PARALLEL_COMMIT)
-        && !context.conditions.disks.forbid_parallel_commit
-        && !context.is_cache()
-        && !context.switches.no_parallel_commit
+    !context.is_cache() && !context.switches.no_parallel_commit
 }
 
 /// Whether this shard leads a slot, and its changes are durable or probably only empty intents.

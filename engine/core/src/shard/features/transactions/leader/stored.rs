@@ -15,8 +15,7 @@
 use std::collections::BTreeMap;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{PARALLEL_COMMIT, RELEASE_0_5, RELEASE_0_6};
-use piccolo_schema::ids::{Era, NodeId, Slot};
+use piccolo_schema::ids::{Era, Slot};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Keyspace;
@@ -26,7 +25,6 @@ use smallvec::SmallVec;
 use super::hidden_keys::HiddenKey;
 use super::locks::{Decision, EmptyIntent, LockHolder, Locks};
 use crate::shard::context::Context;
-use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::locks::SlotLocks;
@@ -180,26 +178,4 @@ fn load_entry(locks: &mut Locks, key: &[u8], value: &[u8], context: &Context) ->
         (Some(decision_slot), records.to_vec(), None);
     locks.holders.push(holder);
     Some(())
-}
-
-/// Whether a slot has unfinished transactions that `node` would ignore. The releases without
-/// transactions are those without rename records.
-pub(crate) fn has_transactions_unsupported_by(
-    replicas: &Replicas,
-    env: &ShardEnv,
-    slot: Slot,
-    node: NodeId,
-) -> bool {
-    let Some(locks) = Locks::of(&replicas.local_slots[replicas.slot_index(slot)]) else {
-        return false;
-    };
-    let has_parallel_commit = !locks.empty_intents.is_empty()
-        || locks.holders.iter().any(|holder| holder.is_staged() || holder.intent_version.is_some());
-    !locks.is_empty() && env.peers.on_old_release.contains(&node)
-        || has_parallel_commit && env.peers.lacks(node, PARALLEL_COMMIT)
-        || !locks.hidden_keys.is_empty() && env.peers.lacks(node, RELEASE_0_6)
-        || env.peers.lacks(node, RELEASE_0_5 | RELEASE_0_6)
-            && locks.holders.iter().any(|holder| {
-                env.peers.lacks(node, records::required_features(&holder.writes.records))
-            })
 }

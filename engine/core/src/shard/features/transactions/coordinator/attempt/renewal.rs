@@ -7,10 +7,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use piccolo_command::script::ScriptMemoryLimit;
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::shard_message::ShardMessage;
 
-use crate::shard::features::transactions::coordinator::all_support;
 use crate::shard::protocol::step::{AttemptId, ReplyFormat};
 use crate::shard::runtime::task_runner::with_shard;
 use crate::shard::runtime::{call, task, wait};
@@ -32,14 +30,12 @@ impl Renewal {
     pub(super) fn start(id: AttemptId, slot_count: usize, format: ReplyFormat) -> Option<Self> {
         let allows_long_replies = format.is_for_script
             && with_shard(|shard| shard.slots.scripts.memory_limit > ScriptMemoryLimit::default());
-        ((slot_count >= SLOTS_MIN.get() || allows_long_replies) && all_support(RELEASE_0_5)).then(
-            || {
-                let alive = Arc::new(());
-                let renewal = Arc::downgrade(&alive);
-                with_shard(|shard| shard.tasks().spawn(move || renew_periodically(id, renewal)));
-                Self { _alive: alive }
-            },
-        )
+        (slot_count >= SLOTS_MIN.get() || allows_long_replies).then(|| {
+            let alive = Arc::new(());
+            let renewal = Arc::downgrade(&alive);
+            with_shard(|shard| shard.tasks().spawn(move || renew_periodically(id, renewal)));
+            Self { _alive: alive }
+        })
     }
 }
 

@@ -101,7 +101,8 @@ fn reply_bytes_max(coordinator: &Coordinator) -> usize {
     BATCH_REPLY_BYTES_MAX.min(coordinator.reply_bytes_max)
 }
 
-/// Runs simple transactions with one `Run` for each slot, which older members can execute.
+/// Runs simple transactions with one `Run` for each slot. Passes without guesses would take a
+/// round for each member.
 async fn run_in_one_round(
     coordinator: &Coordinator,
     attempt: &mut Attempt,

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use piccolo_store::collection::{CollectionType, Element, Kind, Operation, OwnedCollection};
 use piccolo_store::keyspace::Difference;
 
-use super::new_value::can_use_hidden_keys;
 use super::{PAGE_BYTES, Pages, Value, Values, pack_names};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::simulation::Threshold;
@@ -32,7 +31,7 @@ impl Values<'_> {
         }
         let old = self.at_destination().load(Pages::of(old)).await?;
         let (mut difference, mut pages) = (Difference::default(), Vec::new());
-        let mut bytes_left = operations_bytes_max();
+        let mut bytes_left = OPERATIONS_BYTES_MAX.get();
         loop {
             let mut page = Vec::new();
             let has_more =
@@ -61,7 +60,7 @@ impl Values<'_> {
             return self.compare_members(old, source).await;
         }
         let is_too_large = old.part.bytes + bytes > COMPARED_LISTS_BYTES_MAX;
-        if is_too_large && can_use_hidden_keys() || !self.can_hold_copies(old, bytes) {
+        if is_too_large || !self.can_hold_copies(old, bytes) {
             return Ok(None);
         }
         let copy = self.load(Pages::of(source)).await?;
@@ -71,7 +70,7 @@ impl Values<'_> {
     /// Compares two sets or sorted sets without a copy of either. Additions precede removals, so
     /// that the destination is never empty.
     async fn compare_members(&mut self, old: &Value, source: &Value) -> Found {
-        let mut bytes_left = operations_bytes_max().min(source.part.bytes / 2);
+        let mut bytes_left = OPERATIONS_BYTES_MAX.get().min(source.part.bytes / 2);
         let (mut pages, mut kept_count) = (Vec::new(), 0);
         let mut add = |page: Vec<u8>| {
             bytes_left = bytes_left.checked_sub(page.len())?;
@@ -124,10 +123,6 @@ fn is_worth_comparing(old: &Value, kind: CollectionType, bytes: usize) -> bool {
     matches!(kind.layout(), Kind::List | Kind::Set | Kind::SortedSet)
         && old.collection_type() == Some(kind)
         && Difference::is_worthwhile(old.part.bytes, bytes)
-}
-
-fn operations_bytes_max() -> usize {
-    if can_use_hidden_keys() { OPERATIONS_BYTES_MAX.get() } else { usize::MAX }
 }
 
 fn names_in(page: &Value) -> Vec<u8> {

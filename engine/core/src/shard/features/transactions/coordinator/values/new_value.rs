@@ -6,19 +6,12 @@ use piccolo_store::records::Record;
 use super::Values;
 use super::part::encode;
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
-use crate::shard::runtime::task_runner::with_shard;
 
-/// A value whose pages are being written.
+/// A value whose pages are being written to a hidden key.
 pub(super) struct NewValue<'k> {
     key: &'k [u8],
     bytes: usize,
     written_bytes: usize,
-    /// The pages go to a hidden key. Otherwise the slot buffers them, and commits them at once.
-    is_hidden: bool,
-}
-
-pub(super) fn can_use_hidden_keys() -> bool {
-    with_shard(|shard| shard.env.context.all_members_have_0_6())
 }
 
 impl<'k> NewValue<'k> {
@@ -29,37 +22,21 @@ impl<'k> NewValue<'k> {
         bytes: usize,
     ) -> Result<Self, AttemptError> {
         values.write(key, encode(&Record::Delete(b""))).await?;
-        Ok(Self { key, bytes, written_bytes: 0, is_hidden: can_use_hidden_keys() })
+        Ok(Self { key, bytes, written_bytes: 0 })
     }
 
-    /// Adds a page: at least one record, without a key.
+    /// Makes the value visible to the attempt's later commands, and to its commit.
+    pub(super) async fn end(mut self, values: &mut Values<'_>) -> Result<(), AttemptError> {
+        self.write(values, Vec::new()).await
+    }
+
+    /// Adds a page of records without a key. An empty page ends the value.
     pub(super) async fn write(
         &mut self,
         values: &mut Values<'_>,
         records: Vec<u8>,
     ) -> Result<(), AttemptError> {
-        if self.is_hidden {
-            self.send(values, records).await
-        } else {
-            values.write(self.key, records).await.map(drop)
-        }
-    }
-
-    /// Makes the value visible to the attempt's later commands, and to its commit.
-    pub(super) async fn end(mut self, values: &mut Values<'_>) -> Result<(), AttemptError> {
-        if self.is_hidden { self.send(values, Vec::new()).await } else { Ok(()) }
-    }
-
-    async fn send(
-        &mut self,
-        values: &mut Values<'_>,
-        records: Vec<u8>,
-    ) -> Result<(), AttemptError> {
         values.spend(records.len()).await?;
-        if !can_use_hidden_keys() {
-            // An older member has joined since the first page.
-            return Err(AttemptError::Lost);
-        }
         let (database, offset) = (values.destination_database, self.written_bytes);
         self.written_bytes += records.len();
         let (key, value_bytes) = (self.key.to_vec(), self.bytes);

@@ -15,15 +15,6 @@ pub(crate) struct Value {
 }
 
 impl Value {
-    /// The whole value in a dump.
-    pub(super) fn of_dump(key: &[u8], dump: Vec<u8>) -> Self {
-        let mut value = Self { key: key.to_vec(), part: ValuePart::default() };
-        (value.part.bytes, value.part.record) = (dump.len(), dump);
-        value.part.len =
-            value.string().map_or_else(|| value.elements().count(), |string| string.value.len());
-        value
-    }
-
     pub(crate) fn exists(&self) -> bool {
         !self.part.record.is_empty()
     }

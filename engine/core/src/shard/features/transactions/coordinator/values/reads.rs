@@ -1,4 +1,4 @@
-//! Reads values in parts. While a member cannot do that, each read returns the whole value.
+//! Reads values in parts.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,7 @@ use piccolo_resp::value;
 use piccolo_schema::shard_message::{Selection, ShardMessage, Transfer, ValuePart, ValueRead};
 use piccolo_store::collection::{CollectionType, Element, Kind, OwnedCollection};
 
-use super::{MESSAGE_BYTES, PAGE_BYTES, RunOptions, Value, Values, fetch};
-use crate::shard::features::keyspace::gather::{can_page, too_large};
+use super::{MESSAGE_BYTES, PAGE_BYTES, RunOptions, Value, Values};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::simulation::{Path, Threshold};
 
@@ -176,9 +175,6 @@ impl Values<'_> {
     }
 
     async fn read_and_hold(&mut self, reads: Vec<ValueRead>) -> Result<Vec<Value>, AttemptError> {
-        if !can_page() {
-            return self.read_whole(&reads).await;
-        }
         let unread = |read: &ValueRead| Value { key: read.key.clone(), part: ValuePart::default() };
         let mut values: Vec<_> = reads.iter().map(unread).collect();
         let mut waiting: Vec<_> = reads.into_iter().enumerate().collect();
@@ -207,26 +203,6 @@ impl Values<'_> {
             self.spend(bytes).await?;
         }
         Ok(values)
-    }
-
-    async fn read_whole(&mut self, reads: &[ValueRead]) -> Result<Vec<Value>, AttemptError> {
-        if reads
-            .iter()
-            .any(|read| !matches!(read.selection, Selection::Whole | Selection::Named(_)))
-        {
-            // An older member has joined since the first page.
-            return Err(AttemptError::Lost);
-        }
-        let mut keys: Vec<&[u8]> = reads.iter().map(|read| &read.key[..]).collect();
-        keys.sort_unstable();
-        keys.dedup();
-        let dumps = fetch(self.attempt, &self.coordinator.locator, self.database, &keys).await?;
-        let dumps = BTreeMap::from_iter(dumps.ok_or_else(too_large)?);
-        let value = |ValueRead { key, .. }: &ValueRead| {
-            let dump = dumps.get(&key[..]).ok_or(AttemptError::Lost)?;
-            self.hold(dump.len()).map(|()| Value::of_dump(key, dump.clone()))
-        };
-        reads.iter().map(value).collect()
     }
 }
 

@@ -12,10 +12,9 @@ use piccolo_store::Entry;
 use piccolo_store::collection::{CollectionType, OwnedCollection};
 use piccolo_store::records::{Patch, Record};
 
-use super::new_value::{NewValue, can_use_hidden_keys};
+use super::new_value::NewValue;
 use super::part::{encode, encode_operations};
 use super::{Lookup, MESSAGE_BYTES, PAGE_BYTES, Pages, Value, Values};
-use crate::shard::features::keyspace::gather::{can_page, too_large};
 use crate::shard::features::transactions::coordinator::attempt::AttemptError;
 use crate::shard::protocol::internal::Internal;
 use crate::shard::protocol::slot_request::is_error;
@@ -60,8 +59,9 @@ impl Values<'_> {
         key: &[u8],
         result: &OwnedCollection,
     ) -> Written {
-        let size_max = if can_page() { WHOLE_RESULT_SIZE_MAX.get() } else { TransferSize::MAX };
-        if let Some(parcel) = &pack_result(Some(command), result.read(), size_max) {
+        if let Some(parcel) =
+            &pack_result(Some(command), result.read(), WHOLE_RESULT_SIZE_MAX.get())
+        {
             return self.send(key, &Internal::PutResult { key, parcel }).await;
         }
         let old = self.open_destination(key).await?;
@@ -86,8 +86,7 @@ impl Values<'_> {
     /// Stores the result of BITOP under `key`, and reports its events.
     pub(crate) async fn store_string(&mut self, key: &[u8], string: &[u8]) -> Written {
         let entry = Entry::new(b"", string, Version::ZERO);
-        let bytes_max = if can_page() { MESSAGE_BYTES.get() } else { TransferSize::MAX.bytes };
-        if string.len() <= bytes_max {
+        if string.len() <= MESSAGE_BYTES.get() {
             let dump = &if string.is_empty() { Vec::new() } else { encode(&Record::Put(entry)) };
             return self.send(key, &Internal::PutValue { key, dump, event: b"set" }).await;
         }
@@ -167,9 +166,6 @@ impl Values<'_> {
     }
 
     async fn open_destination(&mut self, key: &[u8]) -> Result<Value, AttemptError> {
-        if !can_page() {
-            return Err(too_large().into());
-        }
         self.at_destination().open_one(key, 0, Lookup::Uncounted).await
     }
 
@@ -182,7 +178,7 @@ impl Values<'_> {
         source: StringSource<'_>,
     ) -> Written {
         let all_offsets = (0..len).step_by(MESSAGE_BYTES.get());
-        let bytes_max = if can_use_hidden_keys() { PATCHES_BYTES_MAX.get() } else { usize::MAX };
+        let bytes_max = PATCHES_BYTES_MAX.get();
         let growth = len.checked_sub(old.part.len).filter(|bytes| *bytes <= bytes_max);
         if old.string().is_some_and(|string| string.meta == new.meta) && growth.is_some() {
             let (mut offsets, mut buffered_bytes) = (all_offsets.clone(), 0);
@@ -240,7 +236,7 @@ impl Values<'_> {
         Ok(())
     }
 
-    /// Returns how many bytes the slot has buffered for the records; 0 from release 0.5.0.
+    /// Returns how many bytes the slot has buffered for the records.
     pub(super) async fn write(
         &mut self,
         key: &[u8],
