@@ -48,6 +48,8 @@ pub enum CrossSlotPlan {
     SetIfNoneExist,
     /// MSETEX: a check of its condition, then an MSETEX without it in each slot.
     SetMany,
+    /// JSON.MSET: a dry run in each slot precedes the writes.
+    AllOrNothing,
     /// LCS and PFCOUNT: run on [`Copies`] of their keys.
     ReadCopies,
     /// LMPOP and ZMPOP: a pop of one key after another.

@@ -58,7 +58,7 @@ fn write_details(command: &Command, reply: &mut Reply<'_>) {
     reply.integer(i64::from(command.arity));
     // The flag of the PUBSUB container only names its group.
     let hidden = if command.subcommands().is_empty() { Flags::empty() } else { Flags::PUBSUB };
-    let module = command.row().group.module().map(|_| "module");
+    let module = command.group.module().map(|_| "module");
     write_simple_string_set(command.flags.difference(hidden).names().chain(module), reply);
     reply.integer(i64::from(keys.first));
     reply.integer(i64::from(keys.last));
@@ -130,7 +130,7 @@ fn key_spec_search_steps(command: &Command, count: usize) -> Vec<[KeySpecSearchS
         }
         _ => vec![range(first, last)],
     };
-    if command.keys == KeySpec::ONE_AND_STORE && command.group == Group::SortedSet {
+    if command.keys == KeySpec::ONE_AND_STORE && command.group.layout() == Group::SortedSet {
         // The options of GEORADIUS follow its required arguments.
         for search in ["keyword STORE", "keyword STOREDIST"] {
             let [_, one_key] = range(1, 1);
@@ -176,9 +176,9 @@ fn categories(command: &Command) -> Vec<&'static str> {
     let flagged = |flags, name| command.flags.intersects(flags).then_some(name);
     // A container has no category; its subcommands do.
     let is_container = matches!(command.place, Place::Container(_));
-    let slow = command.row().group.module().is_none().then_some("@slow");
+    let slow = command.group.module().is_none().then_some("@slow");
     let categories = [
-        command.row().group.category().filter(|_| !is_container),
+        command.group.category().filter(|_| !is_container),
         flagged(Flags::READONLY, "@read").filter(|_| command.group != Group::Scripting),
         flagged(Flags::WRITE, "@write"),
         flagged(Flags::FAST, "@fast").or(slow),
@@ -247,7 +247,7 @@ fn list(names: &CommandNames, args: &Args<'_>, reply: &mut Reply<'_>) {
                 b"pattern" => names(&|c| glob::matches(value, c.name.as_bytes())),
                 b"aclcat" => names(&|c| is_in(c, value)),
                 b"module" => {
-                    names(&|c| c.row().group.module().is_some_and(|it| it.name.as_bytes() == value))
+                    names(&|c| c.group.module().is_some_and(|it| it.name.as_bytes() == value))
                 }
                 _ => return BadArgument::Syntax.write(reply),
             }

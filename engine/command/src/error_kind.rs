@@ -33,6 +33,8 @@ pub enum ReplyErrorKind {
     Busy,
     /// The disk accepts no writes.
     Disk,
+    /// The leader refuses all writes.
+    ReadOnly,
     /// Memory is full.
     OutOfMemory,
     /// The transaction was discarded and has changed nothing.
@@ -47,6 +49,10 @@ pub enum ReplyErrorKind {
     UpgradeNeeded,
     /// The request is too long to forward to another node.
     RequestTooLong,
+    /// The reply exceeds its limit.
+    ReplyTooLong,
+    /// The command would transfer too much to another slot.
+    TransferTooLarge,
     /// Any other error.
     Other,
 }
@@ -60,9 +66,16 @@ impl ReplyErrorKind {
             b"CLUSTERDOWN" => Self::ClusterDown,
             b"BUSY" => Self::Busy,
             b"MISCONF" => Self::Disk,
+            b"READONLY" => Self::ReadOnly,
             b"OOM" => Self::OutOfMemory,
             b"EXECABORT" => Self::TransactionDiscarded,
             b"WRONGTYPE" => Self::WrongType,
+            b"CROSSSLOT" if reply == TransferSize::too_large_reply() => Self::TransferTooLarge,
+            _ if reply.starts_with(REPLY_TOO_LONG_PREFIX)
+                || reply.starts_with(REMOTE_REPLY_TOO_LONG_PREFIX) =>
+            {
+                Self::ReplyTooLong
+            }
             _ if text.starts_with(REQUEST_TOO_LONG_PREFIX.as_bytes()) => Self::RequestTooLong,
             _ if text.starts_with(OLD_MEMBER_ERROR_PREFIX.as_bytes()) => Self::UpgradeNeeded,
             _ => GENERIC_ERROR_KINDS
@@ -72,39 +85,10 @@ impl ReplyErrorKind {
         })
     }
 
-    /// Whether a leader has refused a write because it refuses all. The enum is released, so the
-    /// kind of such a reply is [`Self::Other`].
-    pub fn is_read_only(reply: &[u8]) -> bool {
-        reply.starts_with(b"-READONLY ")
-    }
-
     /// Whether the request was refused before its slot executed any of it.
     pub fn is_refusal(self) -> bool {
         use ReplyErrorKind::{Busy, ClusterDown, Disk, RequestTooLong, UpgradeNeeded};
         matches!(self, ClusterDown | Busy | Disk | UpgradeNeeded | RequestTooLong)
-    }
-}
-
-/// What was too large for a command. [`ReplyErrorKind`] is released, and has no variants for these.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SizeError {
-    /// Its reply.
-    Reply,
-    /// What it would transfer to another slot.
-    Transfer,
-}
-
-impl SizeError {
-    /// Classifies a complete RESP reply; `None` if it is no such error.
-    #[inline]
-    pub fn of(reply: &[u8]) -> Option<Self> {
-        if reply.starts_with(REPLY_TOO_LONG_PREFIX)
-            || reply.starts_with(REMOTE_REPLY_TOO_LONG_PREFIX)
-        {
-            return Some(Self::Reply);
-        }
-        (reply.starts_with(b"-CROSSSLOT") && reply == TransferSize::too_large_reply())
-            .then_some(Self::Transfer)
     }
 }
 
@@ -131,11 +115,17 @@ mod tests {
 
     #[test]
     fn a_size_error_is_told_from_others_with_its_code() {
-        let of = |text: String| SizeError::of(format!("-{text}\r\n").as_bytes());
-        assert_eq!(of(BadArgument::ReplyTooLong(1).to_string()), Some(SizeError::Reply));
-        assert_eq!(of(BadArgument::TransferTooLarge.to_string()), Some(SizeError::Transfer));
-        assert_eq!(of(BadArgument::StringTooLong.to_string()), None);
-        assert_eq!(of(crate::databases::CROSS_SLOT_ERROR.into()), None);
+        let of = |text: String| ReplyErrorKind::of(format!("-{text}\r\n").as_bytes());
+        assert_eq!(
+            of(BadArgument::ReplyTooLong(1).to_string()),
+            Some(ReplyErrorKind::ReplyTooLong)
+        );
+        assert_eq!(
+            of(BadArgument::TransferTooLarge.to_string()),
+            Some(ReplyErrorKind::TransferTooLarge)
+        );
+        assert_eq!(of(BadArgument::StringTooLong.to_string()), Some(ReplyErrorKind::TooLarge));
+        assert_eq!(of(crate::databases::CROSS_SLOT_ERROR.into()), Some(ReplyErrorKind::Other));
     }
 
     #[test]

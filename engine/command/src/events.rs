@@ -70,8 +70,8 @@ impl Event {
 
 /// The class of the events of this command. Native operations work on strings.
 fn class_of(command: &Command) -> u8 {
-    match command.group {
-        _ if command.row().group.module().is_some() => MODULE_CLASS,
+    match command.group.layout() {
+        _ if command.group.module().is_some() => MODULE_CLASS,
         Group::Hash => b'h',
         Group::List => b'l',
         Group::Set => b's',

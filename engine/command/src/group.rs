@@ -1,48 +1,67 @@
 //! Redis' command groups, as the command table names them.
 
 use crate::modules::{MODULES, Module};
-use crate::spec::Group;
 
-/// A command's group, as clients see it. The released [`Group`] is a coarser view of it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CommandGroup {
+/// A command's group, as clients see it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Group {
+    /// Keys of any type.
     Generic,
+    /// Strings.
     String,
+    /// The bits of strings.
     Bitmap,
+    /// Estimates of cardinalities.
     HyperLogLog,
+    /// Hashes.
     Hash,
+    /// Lists.
     List,
+    /// Sets.
     Set,
+    /// Sorted sets.
     SortedSet,
+    /// Geospatial indexes.
     Geo,
+    /// Streams.
     Stream,
+    /// JSON documents.
     Json,
+    /// Bloom filters.
     Bloom,
+    /// Channels and their subscribers.
     PubSub,
+    /// The client's connection.
     Connection,
+    /// The node.
     Server,
+    /// MULTI and what belongs to it.
     Transactions,
+    /// Scripts.
     Scripting,
+    /// Commands that only Redis Cluster clients use.
     Cluster,
+    /// Commands between shards, which no client can send.
     Internal,
 }
 
-impl CommandGroup {
-    /// The nearest [`Group`]. For a command on keys, it names the layout of the stored value.
-    pub(crate) const fn released(self) -> Group {
-        self.columns().0
+impl Group {
+    /// The group of the basic type in which its commands store their values, or else itself.
+    #[inline]
+    #[must_use]
+    pub fn layout(self) -> Self {
+        match self {
+            Self::HyperLogLog => Self::String,
+            Self::Geo => Self::SortedSet,
+            Self::Json => Self::List,
+            Self::Bloom => Self::Hash,
+            _ => self,
+        }
     }
 
     /// As `COMMAND DOCS` names it.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::HyperLogLog => "hyperloglog",
-            Self::Geo => "geo",
-            Self::Json => "json",
-            Self::Bloom => "bloom",
-            Self::PubSub => "pubsub",
-            _ => self.released().name(),
-        }
+    pub fn name(self) -> &'static str {
+        self.columns().0
     }
 
     /// The ACL category of its commands.
@@ -55,27 +74,27 @@ impl CommandGroup {
         MODULES.iter().find(|module| module.group == self)
     }
 
-    const fn columns(self) -> (Group, Option<&'static str>) {
+    fn columns(self) -> (&'static str, Option<&'static str>) {
         match self {
-            Self::Generic => (Group::Generic, Some("@keyspace")),
-            Self::String => (Group::String, Some("@string")),
-            Self::Bitmap => (Group::Bitmap, Some("@bitmap")),
-            Self::HyperLogLog => (Group::String, Some("@hyperloglog")),
-            Self::Hash => (Group::Hash, Some("@hash")),
-            Self::List => (Group::List, Some("@list")),
-            Self::Set => (Group::Set, Some("@set")),
-            Self::SortedSet => (Group::SortedSet, Some("@sortedset")),
-            Self::Geo => (Group::SortedSet, Some("@geo")),
-            Self::Stream => (Group::Stream, Some("@stream")),
-            Self::Json => (Group::List, Some("@json")),
-            Self::Bloom => (Group::Hash, Some("@bloom")),
-            Self::PubSub => (Group::Server, Some("@pubsub")),
-            Self::Connection => (Group::Connection, Some("@connection")),
-            Self::Server => (Group::Server, None),
-            Self::Transactions => (Group::Transactions, Some("@transaction")),
-            Self::Scripting => (Group::Scripting, Some("@scripting")),
-            Self::Cluster => (Group::Cluster, None),
-            Self::Internal => (Group::Internal, None),
+            Self::Generic => ("generic", Some("@keyspace")),
+            Self::String => ("string", Some("@string")),
+            Self::Bitmap => ("bitmap", Some("@bitmap")),
+            Self::HyperLogLog => ("hyperloglog", Some("@hyperloglog")),
+            Self::Hash => ("hash", Some("@hash")),
+            Self::List => ("list", Some("@list")),
+            Self::Set => ("set", Some("@set")),
+            Self::SortedSet => ("sorted-set", Some("@sortedset")),
+            Self::Geo => ("geo", Some("@geo")),
+            Self::Stream => ("stream", Some("@stream")),
+            Self::Json => ("json", Some("@json")),
+            Self::Bloom => ("bloom", Some("@bloom")),
+            Self::PubSub => ("pubsub", Some("@pubsub")),
+            Self::Connection => ("connection", Some("@connection")),
+            Self::Server => ("server", None),
+            Self::Transactions => ("transactions", Some("@transaction")),
+            Self::Scripting => ("scripting", Some("@scripting")),
+            Self::Cluster => ("cluster", None),
+            Self::Internal => ("internal", None),
         }
     }
 }

@@ -22,6 +22,7 @@ use piccolo_store::collection::CollectionError;
 use crate::bad_argument::BadArgument;
 use crate::bad_argument::json::BadJson;
 use crate::call::{Call, HandlerResult, slot};
+use crate::cross_slot::CrossSlotPlan;
 use crate::events::Event;
 use crate::executor::Executor::{Container, Session, Split};
 use crate::order::Order;
@@ -43,7 +44,7 @@ pub(super) const ROWS: &[Row] = commands! {
     "json.mset" -4 [WRITE DENYOOM] (1 -1 3) Json "2.6.0" slot!(run, set_many::set_many),
         "Set values in several documents",
         key_flags: &["RW update"], order: Order::WRITE, event: Event::ByHandler,
-        is_all_or_nothing: true;
+        cross_slot: Some(CrossSlotPlan::AllOrNothing);
     "json.merge" -4 [WRITE DENYOOM] (1 1 1) Json "2.6.0" slot!(run, set::merge),
         "Apply a merge patch to the values at a path",
         key_flags: &["RW update"], order: Order::WRITE;

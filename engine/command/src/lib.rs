@@ -68,7 +68,7 @@ mod time;
 mod transaction;
 
 pub use bloom::layout::BloomDecoder;
-pub use error_kind::{MEMBER_TOO_OLD_ERROR, REQUEST_TOO_LONG_PREFIX, ReplyErrorKind, SizeError};
+pub use error_kind::{MEMBER_TOO_OLD_ERROR, REQUEST_TOO_LONG_PREFIX, ReplyErrorKind};
 pub use executor::Executor;
 pub use hyperloglog::hyperloglog_registers;
 pub use lookup::{

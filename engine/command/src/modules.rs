@@ -3,21 +3,21 @@
 
 use piccolo_resp::Reply;
 
-use crate::group::CommandGroup;
+use crate::group::Group;
 
 /// The version of the modules whose behavior the commands have: 8.8.0.
 const VERSION: i64 = 80_800;
 
 pub(crate) const MODULES: &[Module] = &[
-    Module { name: "ReJSON", prefix: b"json.", group: CommandGroup::Json },
-    Module { name: "bf", prefix: b"bf.", group: CommandGroup::Bloom },
+    Module { name: "ReJSON", prefix: b"json.", group: Group::Json },
+    Module { name: "bf", prefix: b"bf.", group: Group::Bloom },
 ];
 
 pub(crate) struct Module {
     pub(crate) name: &'static str,
     /// How the names of its commands start.
     pub(crate) prefix: &'static [u8],
-    pub(crate) group: CommandGroup,
+    pub(crate) group: Group,
 }
 
 /// Writes the reply of MODULE LIST, which is also a part of that of HELLO.

@@ -6,7 +6,6 @@ use super::combine::Combiner;
 use super::cross_slot::CrossSlotPlan;
 use super::events::Event;
 use super::executor::Executor;
-use super::group::CommandGroup;
 use super::order::Order;
 use super::plain_read::AtFollower;
 use super::spec::{Command, Flags, Place};
@@ -19,8 +18,6 @@ pub(super) struct Row {
     /// What executes the command. The `place` of `command` is computed from it.
     /// The core's `shard/turn/dispatch.rs` dispatches on this column.
     pub(super) executor: Executor,
-    /// The group that clients see. The `group` of `command` is computed from it.
-    pub(super) group: CommandGroup,
     /// The [feature bits](piccolo_schema::features) that all members need for the command.
     pub(super) requires: u64,
     /// The subcommands of a container.
@@ -31,8 +28,6 @@ pub(super) struct Row {
     pub(super) combiner: Option<Combiner>,
     /// How the command runs in a transaction if its keys are in several slots.
     pub(super) cross_slot: Option<CrossSlotPlan>,
-    /// See [`Command::is_all_or_nothing`].
-    pub(super) is_all_or_nothing: bool,
     /// Its order in a pipeline. By default a script is a barrier, and any other command is plain.
     pub(super) order: Order,
     /// What a follower checks before it executes the command. See [`AtFollower::default_for`].
@@ -66,17 +61,15 @@ pub(super) struct Row {
 
 impl Row {
     /// A row whose other named columns have their defaults.
-    pub(super) const fn new(command: Command, executor: Executor, group: CommandGroup) -> Self {
+    pub(super) const fn new(command: Command, executor: Executor) -> Self {
         Self {
             command,
             executor,
-            group,
             requires: 0,
             subcommands: &[],
             help: &[],
             combiner: None,
             cross_slot: None,
-            is_all_or_nothing: false,
             order: Order::default_for(&command),
             at_follower: AtFollower::default_for(&command),
             blocks: None,
@@ -123,21 +116,21 @@ macro_rules! commands {
         $group:ident $since:literal $executor:expr, $summary:literal
         $(, $column:ident: $value:expr)*;)*) => {
         &[$({
-            let (executor, group) = ($executor, $crate::group::CommandGroup::$group);
+            let executor = $executor;
             let command = $crate::spec::Command {
                 name: $name,
                 number: 0,
                 arity: $arity,
                 flags: $crate::spec::Flags::empty()$(.union($crate::spec::Flags::$flag))*,
                 keys: commands!(@keys $keys),
-                group: group.released(),
+                group: $crate::group::Group::$group,
                 since: $since,
                 summary: $summary,
                 place: executor.place(),
             };
             $crate::row::Row {
                 $($column: $value,)*
-                ..$crate::row::Row::new(command, executor, group)
+                ..$crate::row::Row::new(command, executor)
             }
         }),*]
     };

@@ -3,6 +3,7 @@
 use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
 
+pub use super::group::Group;
 use super::key_spec::KeySpec;
 use super::missing::subcommand_hint;
 
@@ -23,7 +24,7 @@ pub struct Command {
     pub flags: Flags,
     /// Which arguments are keys.
     pub keys: KeySpec,
-    /// A coarse view of the group that [`Self::group_name`] names.
+    /// The group that clients see.
     pub group: Group,
     /// The version of Redis (or Valkey) that introduced the command.
     pub since: &'static str,
@@ -233,61 +234,6 @@ impl Flags {
             (Flags::MOVABLEKEYS, "movablekeys"),
         ];
         NAMES.iter().filter(move |(flag, _)| self.contains(*flag)).map(|(_, name)| *name)
-    }
-}
-
-/// Redis' command group.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Group {
-    /// Keys of any type.
-    Generic,
-    /// Strings.
-    String,
-    /// The bits of strings.
-    Bitmap,
-    /// Hashes.
-    Hash,
-    /// Lists.
-    List,
-    /// Sets.
-    Set,
-    /// Sorted sets.
-    SortedSet,
-    /// Streams.
-    Stream,
-    /// The client's connection.
-    Connection,
-    /// The node.
-    Server,
-    /// MULTI and what belongs to it.
-    Transactions,
-    /// Scripts.
-    Scripting,
-    /// Commands that only Redis Cluster clients use.
-    Cluster,
-    /// Commands between shards, which no client can send.
-    Internal,
-}
-
-impl Group {
-    /// As `COMMAND DOCS` names it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Generic => "generic",
-            Self::String => "string",
-            Self::Bitmap => "bitmap",
-            Self::Hash => "hash",
-            Self::List => "list",
-            Self::Set => "set",
-            Self::SortedSet => "sorted-set",
-            Self::Stream => "stream",
-            Self::Connection => "connection",
-            Self::Server => "server",
-            Self::Transactions => "transactions",
-            Self::Scripting => "scripting",
-            Self::Cluster => "cluster",
-            Self::Internal => "internal",
-        }
     }
 }
 

@@ -122,15 +122,9 @@ impl Command {
         self.row().cross_slot
     }
 
-    /// Whether the command is split into a part for each slot of its keys, and writes only if no
-    /// part fails. [`CrossSlotPlan`] is released, and has no variant for this.
-    pub fn is_all_or_nothing(&self) -> bool {
-        self.row().is_all_or_nothing
-    }
-
     /// Whether the command always runs in a transaction if its keys are in several slots.
     pub fn is_atomic_across_slots(&self) -> bool {
-        self.cross_slot().is_some() || self.is_all_or_nothing()
+        self.cross_slot().is_some()
     }
 
     /// What the client's shard answers for ROLE or a subcommand of SENTINEL.
@@ -159,7 +153,7 @@ impl Command {
 
     /// The name of the command's group, as `COMMAND DOCS` reports it.
     pub fn group_name(&self) -> &'static str {
-        self.row().group.name()
+        self.group.name()
     }
 
     /// The arguments that are passwords: each keyword, and how many of them follow it.

@@ -138,7 +138,7 @@ const RULES: &[Rule] = &[
     Rule {
         files: &["engine/core/src"],
         except: &["engine/core/src/shard/protocol", "engine/core/src/stats"],
-        names: &["ReplyErrorKind", "ServerError", "SizeError"],
+        names: &["ReplyErrorKind", "ServerError"],
         advice: "decide by the Cause of a Failure",
     },
     Rule {
@@ -160,7 +160,7 @@ const RULES: &[Rule] = &[
     Rule {
         files: &["engine/core/src"],
         except: &["engine/core/src/shard/features/transactions/command_plan"],
-        names: &["CrossSlotStrategy", "is_all_or_nothing"],
+        names: &["CrossSlotStrategy"],
         advice: "match on a plan of command_plan.rs",
     },
     Rule {

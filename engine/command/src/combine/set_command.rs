@@ -34,7 +34,7 @@ impl SetCommand {
     /// `None` for another command, or for arguments that it cannot read. Only the command's handler
     /// finds all errors.
     pub fn parse(command: &Command, args: &Args<'_>) -> Option<Self> {
-        let (kind, mut format) = match command.group {
+        let (kind, mut format) = match command.group.layout() {
             Group::Set => (Kind::Set, ReplyFormat::SET),
             Group::SortedSet => (Kind::SortedSet, ReplyFormat::NAMES),
             _ => return None,

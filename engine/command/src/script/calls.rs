@@ -28,7 +28,7 @@ use crate::run::READ_ONLY_SETTING_ERROR;
 use crate::script::gauges::{ScriptGauges, ScriptKind};
 use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
 use crate::time::TimeSource;
-use crate::{SizeError, databases, docs, help, lookup, missing};
+use crate::{ReplyErrorKind, databases, docs, help, lookup, missing};
 
 /// Bytes of each buffer that stay allocated between scripts.
 pub(super) const BUFFER_BYTES_KEPT: usize = 64 << 10;
@@ -212,7 +212,7 @@ impl Host for ScriptHost<'_, '_, '_> {
         let args = &Args::new(&buffers.argument_bytes, &buffers.argument_spans);
         match script_run.execute(args, reply) {
             Err(text) => reply.error(&text),
-            Ok(()) if SizeError::of(&buffers.reply) == Some(SizeError::Reply) => {
+            Ok(()) if ReplyErrorKind::of(&buffers.reply) == Some(ReplyErrorKind::ReplyTooLong) => {
                 buffers.reply = reply_limit_error(&buffers.reply);
             }
             Ok(()) => script_run.show_to_monitors(args, &mut buffers.monitor_lines),
@@ -316,7 +316,7 @@ impl ScriptRun<'_, '_> {
                 if command.is_write() {
                     self.check_write(command, args)?;
                 } else if args.len() > 2
-                    && command.group == Group::String
+                    && command.group.layout() == Group::String
                     && matches!(command.place, Place::Split(_, Merge::Values))
                 {
                     self.check_mget_size(args)?;
@@ -462,7 +462,7 @@ impl ScriptRun<'_, '_> {
     }
 }
 
-/// What a script gets in place of a [`SizeError::Reply`].
+/// What a script gets in place of a [`ReplyErrorKind::ReplyTooLong`].
 #[cold]
 pub(super) fn reply_limit_error(error: &[u8]) -> Vec<u8> {
     // That error says that the command's writes have taken effect, but the script's may be undone.
@@ -501,5 +501,5 @@ fn may_take_long(command: &Command) -> bool {
     command.flags.contains(Flags::MAY_TAKE_LONG)
         || matches!(command.place, Place::Sweep(_))
         || !command.flags.contains(Flags::FAST)
-            && matches!(command.group, Bitmap | Hash | List | Set | SortedSet | Stream)
+            && matches!(command.group.layout(), Bitmap | Hash | List | Set | SortedSet | Stream)
 }

@@ -32,7 +32,7 @@ use crate::function::{FUNCTION_NOT_FOUND_ERROR, Function, SharedCatalog};
 use crate::pubsub::counts::SubscriberCounts;
 use crate::pubsub::{Message, UncommittedMessages};
 use crate::time::TimeSource;
-use crate::{Command, Place, SessionCommand, SizeError, lookup};
+use crate::{Command, Place, ReplyErrorKind, SessionCommand, lookup};
 
 /// The most idle VMs that a shard keeps. Each takes about 400 KiB, and a millisecond to create.
 const SPARE_MACHINES_MAX: usize = 32;
@@ -483,7 +483,7 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
     /// Returns the awaited reply or the refusal, or else runs a command that needs no keys.
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
         match self.reply.take() {
-            Some(error) if SizeError::of(error) == Some(SizeError::Reply) => {
+            Some(error) if ReplyErrorKind::of(error) == Some(ReplyErrorKind::ReplyTooLong) => {
                 self.local.script_run.has_hit_limit = true;
                 self.own_reply = reply_limit_error(error);
                 &self.own_reply

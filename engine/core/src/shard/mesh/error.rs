@@ -139,8 +139,10 @@ mod tests {
 
     #[test]
     fn scripts_recognize_a_reply_that_exceeds_a_frame() {
-        use piccolo_command::SizeError;
-        assert_eq!(SizeError::of(&ClusterError::ReplyTooLong(1).reply()), Some(SizeError::Reply));
+        assert_eq!(
+            ReplyErrorKind::of(&ClusterError::ReplyTooLong(1).reply()),
+            Some(ReplyErrorKind::ReplyTooLong)
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! decodes it, and all other code decides by the [`Cause`].
 
 use piccolo_command::run::{any_command, execabort_error, execabort_reason};
-use piccolo_command::{Place, ReplyErrorKind, SizeError};
+use piccolo_command::{Place, ReplyErrorKind};
 use piccolo_schema::link::{ReplySource, RequestKind};
 
 use super::answer::MALFORMED_REQUEST;
@@ -66,7 +66,7 @@ impl Cause {
             Some(Code::Disk) => Reason::Disk,
             Some(Code::UpgradeNeeded) => Reason::OldMember,
             Some(Code::RequestTooLong) => Reason::TooLong,
-            _ if Code::is_read_only(inner) => Reason::ReadOnly,
+            Some(Code::ReadOnly) => Reason::ReadOnly,
             _ if error == MALFORMED_REQUEST => Reason::Malformed,
             _ if reason.is_some() => Reason::Discarded,
             _ => return Self::Command,
@@ -115,7 +115,7 @@ impl Failure {
     /// Whether a slot's result is too large to send to another slot. The released protocol has only
     /// the command's error for that.
     pub(crate) fn is_transfer_too_large(&self) -> bool {
-        SizeError::of(&self.reply) == Some(SizeError::Transfer)
+        ReplyErrorKind::of(&self.reply) == Some(ReplyErrorKind::TransferTooLarge)
     }
 
     /// This failure as the reply to an EXEC that has changed nothing.

@@ -76,15 +76,18 @@ fn answer_from_resp_error(reply: &[u8]) -> Answer<'_> {
         Some(ReplyErrorKind::OutcomeUnknown) => return Answer::Unknown(text),
         Some(ReplyErrorKind::WrongType) => return KEY_IS_COLLECTION_REFUSAL,
         Some(ReplyErrorKind::ClusterDown) => Reason::NotServed,
-        Some(ReplyErrorKind::Busy | ReplyErrorKind::Disk) => Reason::Busy,
+        Some(ReplyErrorKind::Busy | ReplyErrorKind::Disk | ReplyErrorKind::ReadOnly) => {
+            Reason::Busy
+        }
         Some(ReplyErrorKind::OutOfMemory) => Reason::OutOfMemory,
         Some(ReplyErrorKind::NotAnInteger) => Reason::WrongType,
         Some(ReplyErrorKind::TooLarge) => Reason::TooLarge,
-        _ if ReplyErrorKind::is_read_only(reply) => Reason::Busy,
         Some(
             ReplyErrorKind::TransactionDiscarded
             | ReplyErrorKind::UpgradeNeeded
             | ReplyErrorKind::RequestTooLong
+            | ReplyErrorKind::ReplyTooLong
+            | ReplyErrorKind::TransferTooLarge
             | ReplyErrorKind::Other,
         )
         | None => Reason::Malformed,

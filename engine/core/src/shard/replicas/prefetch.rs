@@ -44,7 +44,7 @@ impl<O: Observer> Replicas<O> {
             && command.is_none_or(Command::is_write)
         {
             self.scratch.replicas_to_prefetch.push(slot_index);
-            if command.is_some_and(|it| is_for_collections(it.group)) {
+            if command.is_some_and(|it| is_for_collections(it.group.layout())) {
                 self.scratch.collections_to_prefetch.push(key);
             }
         }

@@ -52,8 +52,6 @@ pub(super) enum CallPlan {
     Paged(PagedPlan),
     /// The same after gathering has given up, and has counted the hits and misses.
     PagedAfterGathering(PagedPlan),
-    /// A dry run in each slot precedes the writes, as with JSON.MSET.
-    AllOrNothing,
     /// By the steps that its row in the command table names, as with RENAME.
     CrossSlot(CrossSlotPlan),
 }
@@ -113,7 +111,6 @@ pub(super) fn plan_call(
         (task @ (TaskPlan::Sweep(_) | TaskPlan::Split(_)), _) => CallPlan::Task(task),
         // SORT needs pages only for a large source, which the last arms decide.
         (_, Some(plan)) if plan != CrossSlotPlan::Sort => CallPlan::CrossSlot(plan),
-        _ if command.is_all_or_nothing() => CallPlan::AllOrNothing,
         (TaskPlan::Gather, _) => {
             // A forwarded command does not say which plan its client's shard has chosen.
             let has_gathered =

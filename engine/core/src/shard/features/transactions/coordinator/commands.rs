@@ -96,7 +96,6 @@ impl Call<'_> {
             CallPlan::PagedAfterGathering(plan) => {
                 self.combine_in_pages(plan, Lookup::Uncounted).await
             }
-            CallPlan::AllOrNothing => self.write_all_or_nothing().await,
             CallPlan::CrossSlot(plan) => match plan {
                 CrossSlotPlan::Rename { replaces } => self.rename(replaces).await,
                 CrossSlotPlan::Copy => self.copy().await,
@@ -104,6 +103,7 @@ impl Call<'_> {
                 CrossSlotPlan::MoveMember => self.move_member().await,
                 CrossSlotPlan::SetIfNoneExist => self.set_if_none_exist().await,
                 CrossSlotPlan::SetMany => self.set_many().await,
+                CrossSlotPlan::AllOrNothing => self.write_all_or_nothing().await,
                 CrossSlotPlan::ReadCopies => self.read_copies().await,
                 CrossSlotPlan::FirstNonEmpty => self.pop_key_by_key().await,
                 CrossSlotPlan::ReadStreams => self.read_streams().await,

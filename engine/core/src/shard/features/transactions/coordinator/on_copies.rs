@@ -156,7 +156,7 @@ fn can_run_on_copies(queued: &QueuedCommand, database: Database) -> bool {
     queued.database == database
         && !command.name.contains('|')
         && !command.flags.contains(Flags::MOVABLEKEYS)
-        && matches!(command.group, Group::Generic | Group::String | Group::Bitmap)
+        && matches!(command.group.layout(), Group::Generic | Group::String | Group::Bitmap)
         && (matches!(command.place, Place::Slot(_) | Place::Split(..)) || stays_in_database())
 }
 
