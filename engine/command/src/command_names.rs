@@ -22,8 +22,10 @@ pub struct CommandNames {
 /// Why a command cannot be renamed. The messages do not quote the new name, which is a secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RenameError {
+    /// No command has the old name.
     #[error("no such command: correct or remove the directive")]
     NoSuchCommand,
+    /// Another command has the new name.
     #[error("a command has the new name already: choose another")]
     NameInUse,
 }

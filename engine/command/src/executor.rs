@@ -43,8 +43,7 @@ pub enum Executor {
 }
 
 impl Executor {
-    /// The nearest [`Place`]. That enum is released and exhaustive, so it cannot name them all. A
-    /// container gets its subcommands when the rows are numbered.
+    /// The nearest [`Place`]. A container gets its subcommands when the rows are numbered.
     pub(crate) const fn place(self) -> Place {
         match self {
             Self::Slot(handler) => Place::Slot(handler),

@@ -606,7 +606,7 @@ BATCHES = [
            "!request.is_submission()", "(!request.is_submission() || true)",
            unit("core", "a_batch_follows_its_slot")),
     Mutant("any blocked client ends a batch", PARTICIPANT + "/blocked_clients.rs",
-           "== BlockedClients::Servable", "!= BlockedClients::None",
+           "Err(false)\n", "Err(true)\n",
            unit("core", "members_that_leave_nothing")),
     Mutant("a batch overlooks a stream's reader", PARTICIPANT + "/blocked_clients.rs",
            "Awaited::List =>", "Awaited::Entries => Some(0), Awaited::List =>",

@@ -6,8 +6,8 @@ use crate::sources::{code_lines, non_test_lines, product_files, report, root};
 
 /// Each declaration, with the number of its words. A new variant or field raises that number.
 const FROZEN: &[(&str, &str, usize)] = &[
-    ("core/src/shard/protocol/direct.rs", "enum Direct<", 290),
-    ("core/src/shard/protocol/internal.rs", "enum Internal<", 404),
+    ("core/src/shard/protocol/direct.rs", "enum Direct<", 265),
+    ("core/src/shard/protocol/internal.rs", "enum Internal<", 376),
     // Three words are `Replace`, which is a Cap'n Proto type.
     ("core/src/shard/protocol/step.rs", "enum Step<", 59),
     ("core/src/shard/protocol/step.rs", "enum StepAnswer ", 8),

@@ -60,7 +60,7 @@ fn load_header(editor: &mut Editor<'_>, chunk: &[u8]) -> Result<(), Bad> {
     let header = Header::decode(chunk).ok_or(Bad::CorruptChunk)?;
     header.validate().map_err(|error| match error {
         HeaderError::Corrupt => Bad::CorruptChunk,
-        limit => Bad::Header(limit),
+        HeaderError::TooLarge => Bad::Header(error),
     })?;
     layout::write_header(editor, &header);
     Ok(())

@@ -31,9 +31,8 @@ impl From<BloomDefaults> for Parameters {
 impl Parameters {
     /// The header of an empty filter.
     pub(super) fn to_header(self) -> Result<Header, Bad> {
-        let mut header = Header::default();
-        header.expansion = self.expansion;
-        header.options = Header::EXACT_SIZES | Header::WIDE_HASHES;
+        let options = Header::EXACT_SIZES | Header::WIDE_HASHES;
+        let mut header = Header { expansion: self.expansion, options, ..Header::default() };
         let error_rate = if self.is_non_scaling || self.expansion == 0 {
             header.options |= Header::NON_SCALING;
             self.error_rate

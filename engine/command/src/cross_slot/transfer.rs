@@ -119,7 +119,6 @@ fn select_elements(
                 Operation::Set(element).write(&mut operations);
             }
         }
-        _ => return None,
     }
     Some(operations)
 }

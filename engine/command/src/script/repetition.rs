@@ -35,6 +35,7 @@ pub struct Repetition {
     pub latest_time: u64,
     /// The CPU time of the current run.
     pub duration: Duration,
+    /// SCRIPT KILL has stopped the script.
     pub is_killed: bool,
     pub(super) log_lines: Vec<LogLine>,
     pub(super) monitor_lines: Vec<Lines>,

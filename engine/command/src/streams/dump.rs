@@ -41,7 +41,7 @@ pub fn stream_state(stream: Collection<'_>, now: UnixMillis) -> Result<rdb::Stat
 fn take_text<'a>(value: FieldValue<'a>, digits: &mut &'a [u8]) -> &'a [u8] {
     match value {
         FieldValue::String(text) => text,
-        _ => digits.split_off(..value.text_bytes()).unwrap_or_default(),
+        FieldValue::Integer(_) => digits.split_off(..value.text_bytes()).unwrap_or_default(),
     }
 }
 

@@ -38,7 +38,7 @@ use piccolo_schema::link::{Request, RequestKind};
 use piccolo_schema::shard_message::ShardMessage;
 
 pub(crate) use codec::{spans_in, with_args};
-use direct::{DIRECT_REQUEST_BIT, Direct};
+use direct::DIRECT_REQUEST_BIT;
 use internal::Internal;
 pub(crate) use slot_request::{SlotRequest, encode_command, error_reply, write_reply};
 use step::Step;
@@ -67,7 +67,7 @@ pub(crate) enum Kind {
     Message,
     /// Any other [`Internal`] request. A row of the command table executes it.
     Internal,
-    /// A [`Direct`] request.
+    /// A [`Direct`](direct::Direct) request.
     Direct,
     /// A plain read, which a follower executes under its permit or else returns at once.
     FollowerRead,

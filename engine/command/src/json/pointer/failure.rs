@@ -87,7 +87,7 @@ impl From<PatchError> for Failure {
             PatchError::Invalid { step, .. } => DocumentError::BadPatch(Some(step as u64)),
             PatchError::Failed { step, .. } => DocumentError::StepFailed(step as u64),
             PatchError::Limit(_) | PatchError::Work(_) => DocumentError::OverLimit,
-            _ => DocumentError::BadPatch(None),
+            PatchError::NotAnArray => DocumentError::BadPatch(None),
         };
         Self::new(code, error)
     }

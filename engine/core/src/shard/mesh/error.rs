@@ -2,7 +2,6 @@
 //! UNKNOWN, which has no equivalent in Redis.
 
 use piccolo_command::REQUEST_TOO_LONG_PREFIX;
-use piccolo_schema::features::has;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::BODY_BYTES_MAX;
 

@@ -323,10 +323,10 @@ impl Sweep {
         let written = take_from(slots, written);
         match self.kind {
             SweepKind::FlushAll => {
-                remove_empty_slots(slots, SweepAccess::FlushAll, self.database).await
+                remove_empty_slots(slots, SweepAccess::FlushAll, self.database).await;
             }
             SweepKind::FlushDb => {
-                remove_empty_slots(slots, SweepAccess::FlushDatabase, self.database).await
+                remove_empty_slots(slots, SweepAccess::FlushDatabase, self.database).await;
             }
             _ => _ = sweep_shards(&SweepRead::FindEmpty, self.database, slots).await,
         }

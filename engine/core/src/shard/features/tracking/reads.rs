@@ -102,7 +102,7 @@ impl Tracking {
             }
             Some(ScriptReads::AnyKeys) => {
                 let port = io.connections.session(client).map(|session| session.listener_kind);
-                let has_coordinator = port.is_some_and(|it| transactions::are_available(it));
+                let has_coordinator = port.is_some_and(transactions::are_available);
                 if !has_coordinator {
                     self.invalidations.add_flush(client);
                 }

@@ -45,10 +45,11 @@ impl Election {
         }
         if reaches_quorum && self.needs_new_master(env, all) {
             // A node without an announcement may not be ready for clients.
-            let is_silent =
+            let is_unannounced =
                 |node: &NodeView| node.id != env.context.me && !all.contains_key(&node.id);
             let available = members.nodes.iter().filter(|node| is_available(env, node));
-            if let Some(node) = available.min_by_key(|it| (is_silent(it), it.state != State::Alive))
+            if let Some(node) =
+                available.min_by_key(|it| (is_unannounced(it), it.state != State::Alive))
             {
                 let epoch = self.master.epoch.saturating_add(1);
                 let chosen_at_millis = Reverse(env.context.now.wall.0);

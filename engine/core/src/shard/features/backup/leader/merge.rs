@@ -26,7 +26,6 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::features::transactions::leader::Participant;
 use crate::shard::features::transactions::leader::votes::Durability;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
-use crate::shard::protocol::answer::MALFORMED_REQUEST;
 
 const STAGED_SLOTS_MAX: usize = 4096;
 const TOO_MANY_ERROR: &[u8] = b"-TRYAGAIN too many restores are running\r\n";
@@ -99,7 +98,6 @@ impl Merges {
             MergeStep::Apply { length, replaces } => {
                 self.apply(leader, id, marker, length, replaces)
             }
-            _ => (MALFORMED_REQUEST, Durability::None),
         };
         leader.answer_when_durable(head, requester, answer, durability, None);
     }

@@ -22,7 +22,6 @@ use crate::shard::context::Context;
 use crate::shard::context::settings::Acks;
 use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
-use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::error_reply;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::protocol::step::Step;
@@ -89,7 +88,6 @@ impl Participant<'_> {
             CommitStep::Install => self.install(id),
             CommitStep::CheckEra(era) => (self.check_era(era), Durability::None),
             CommitStep::DeleteKeys => (self.delete_keys_of_intent(id), Durability::None),
-            _ => return self.env.reply(requester, MALFORMED_REQUEST),
         };
         self.end_step(head, requester, vote, voting);
     }

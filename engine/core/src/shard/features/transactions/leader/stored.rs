@@ -19,7 +19,7 @@ use piccolo_schema::ids::{Era, Slot};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::{Entry, Tables, records};
+use piccolo_store::{Entry, Tables};
 use smallvec::SmallVec;
 
 use super::hidden_keys::HiddenKey;
