@@ -14,15 +14,6 @@ pub(crate) struct MemberDisk {
     pub(crate) keeps_votes: bool,
     /// It runs, or may return and is not retired.
     pub(crate) is_expected: bool,
-    /// Its release knows no durable voters.
-    pub(crate) is_old: bool,
-    /// Its release cannot finish a staged transaction.
-    pub(crate) lacks_parallel_commit: bool,
-    /// Its release would leak the hidden keys of large values, and omit those values from a backup.
-    pub(crate) lacks_hidden_keys: bool,
-    /// It may return, even from retirement, and its release acknowledges the receipt of a pop whose
-    /// element it may still have to put back.
-    pub(crate) acknowledges_pops_early: bool,
     /// Why its disk makes no new writes durable.
     pub(crate) fault: Option<DiskFault>,
     /// Its disk has a fault, or is late and may soon have one.
@@ -39,12 +30,6 @@ pub(crate) struct MemberDisks {
     /// Sorted by id.
     disks: Vec<MemberDisk>,
     has_durable_voter: bool,
-    /// A member that cannot finish a staged transaction runs, or may return with its replicas.
-    pub(crate) forbid_parallel_commit: bool,
-    /// Likewise for a member that knows neither hidden keys of large values nor `read-only`.
-    pub(crate) has_member_before_0_6: bool,
-    /// Likewise for a member whose receipts do not tell whether it holds popped elements.
-    pub(crate) has_member_before_0_7: bool,
     /// The disk of some other member has a fault.
     pub(crate) has_fault: bool,
     /// The disk of some other member has a fault, or is late.
@@ -57,19 +42,7 @@ impl MemberDisks {
         let has_durable_voter = disks.iter().any(|disk| disk.keeps_votes);
         let has_fault = disks.iter().any(|disk| disk.fault.is_some());
         let has_trouble = disks.iter().any(|disk| disk.has_trouble);
-        let forbid_parallel_commit =
-            disks.iter().any(|it| it.is_expected && it.lacks_parallel_commit);
-        let has_member_before_0_6 = disks.iter().any(|it| it.is_expected && it.lacks_hidden_keys);
-        let has_member_before_0_7 = disks.iter().any(|it| it.acknowledges_pops_early);
-        Self {
-            disks,
-            has_durable_voter,
-            forbid_parallel_commit,
-            has_member_before_0_6,
-            has_member_before_0_7,
-            has_fault,
-            has_trouble,
-        }
+        Self { disks, has_durable_voter, has_fault, has_trouble }
     }
 
     /// Whether migrations and the majorities of slots depend on the disks.
@@ -77,10 +50,9 @@ impl MemberDisks {
         self.has_durable_voter || self.has_fault
     }
 
-    /// Whether there are several members, and none needs a directory that its release can open.
+    /// Whether several members run or may return.
     pub(crate) fn allow_storing_votes(&self) -> bool {
-        let expected = || self.disks.iter().filter(|disk| disk.is_expected);
-        expected().count() > 1 && !expected().any(|disk| disk.is_old)
+        self.disks.iter().filter(|disk| disk.is_expected).count() > 1
     }
 
     /// Whether a voter may return with its vote, or else has been superseded in a cluster with

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
-use piccolo_schema::features::{
-    DURABLE_VOTERS, PARALLEL_COMMIT, RELEASE_0_6, RELEASE_0_7, STORES_VOTES,
-};
+use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use piccolo_wal::message::DiskFault;
@@ -40,15 +38,10 @@ impl SlowDisks {
             let may_return = member.may_hold_data()
                 || member.has_stopped() && !state.has_grace_expired_without_data(member);
             let is_expected = may_return && !state.retirements.is_retired(member);
-            let is_old = member.features & DURABLE_VOTERS == 0;
             disks.push(MemberDisk {
                 node: member.id,
                 keeps_votes: keeps_votes(member),
                 is_expected,
-                is_old,
-                lacks_parallel_commit: member.features & PARALLEL_COMMIT == 0,
-                lacks_hidden_keys: member.features & RELEASE_0_6 == 0,
-                acknowledges_pops_early: may_return && member.features & RELEASE_0_7 == 0,
                 fault,
                 has_trouble: report.is_some_and(|it| it.disk_trouble > 0),
                 lacks_vote_space: report.is_some_and(|it| it.lacks_vote_space),

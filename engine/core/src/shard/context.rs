@@ -221,7 +221,7 @@ impl Context {
 
     /// Whether every member that runs, or may return, has release 0.6.0 or later.
     pub(crate) fn all_members_have_0_6(&self) -> bool {
-        self.members.supports(RELEASE_0_6) && !self.conditions.disks.has_member_before_0_6
+        self.members.supports(RELEASE_0_6)
     }
 
     /// The error for `command` if it writes, and the setting `read-only` is on.

@@ -246,7 +246,6 @@ impl Maintenance {
         }
         self.continue_census(slots, env);
         self.migrations.start_handovers(slots, env);
-        self.migrations.recheck_withheld_slots(slots, env);
         self.migrations.check_leave_order(slots, env);
         env.context.report.migrations = self.migrations.queue.remaining.totals();
         env.context.report.largest_slot = self.largest_slot.scan(slots, &env.context);

@@ -20,10 +20,10 @@ mod table;
 mod traffic;
 pub(crate) mod unauthenticated;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use piccolo_ring::group::Lane;
-use piccolo_schema::features::{COMPARISONS, DURABLE_VOTERS, SUPPORTED, has};
+use piccolo_schema::features::{SUPPORTED, has};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::{Batch, Fetch};
 use piccolo_schema::slot_message::{DiskInfo, Route, SlotMessage};
@@ -55,12 +55,6 @@ pub(crate) struct Peers {
     /// The peers that the roster on disk may not list yet. Their links carry no replication.
     unstored: Vec<NodeId>,
     pacing: Pacing,
-    /// Peers of release 0.2.0 or older, whose welcome lacked the feature bit for renames. They also
-    /// lack transactions across slots, the expiry of hash fields, and functions.
-    pub(crate) on_old_release: BTreeSet<NodeId>,
-    /// Those, and the other peers that lack `RELEASE_0_6`. A link to one can open while it still
-    /// counts as dead, and so does not restrict the features of the members.
-    pub(crate) on_earlier_release: BTreeSet<NodeId>,
     /// All of this shard's connections with other nodes, inbound and outbound.
     links: ConnectionTable<Link>,
     /// The inbound link that was welcomed last, and its shard, if that is a sibling.
@@ -103,8 +97,6 @@ impl Peers {
             nodes: PeerTable::default(),
             unstored: Vec::new(),
             pacing: Pacing::default(),
-            on_old_release: BTreeSet::new(),
-            on_earlier_release: BTreeSet::new(),
             links: ConnectionTable::new(ClientOrPeer::Peer),
             link_to_move: None,
             relayed: BTreeMap::new(),
@@ -150,20 +142,10 @@ impl Peers {
         }
     }
 
-    /// Whether a peer receives diffs and answers the queries of the scrub.
-    pub(crate) fn compares(&self, id: NodeId) -> bool {
-        self.nodes.find(id).is_some_and(|peer| peer.features & COMPARISONS != 0)
-    }
-
     /// Whether a peer with an open link runs a release without this feature bit.
     pub(crate) fn lacks(&self, id: NodeId, feature: u64) -> bool {
         let peer = self.nodes.find(id);
         peer.is_some_and(|peer| peer.ordinary_link.is_open && !has(peer.features, feature))
-    }
-
-    /// As [`Self::lacks`], also after the link has closed.
-    pub(crate) fn is_known_to_lack(&self, id: NodeId, feature: u64) -> bool {
-        self.nodes.find(id).is_some_and(|it| it.features != 0 && !has(it.features, feature))
     }
 
     /// Whether a peer's handshake shows that it cannot read a request. The simulator sends it
@@ -182,12 +164,6 @@ impl Peers {
         let hidden = self.handshake.hidden_features.unwrap_or(0);
         let is_readable = hidden == 0 || kind.required_feature(body) & hidden == 0;
         assert!(is_readable, "an older node cannot read {}", body.escape_ascii());
-    }
-
-    /// Whether a peer with an open link runs a release that ignores [`DiskInfo`].
-    #[inline]
-    pub(crate) fn ignores_disk_info(&self, id: NodeId) -> bool {
-        self.lacks(id, DURABLE_VOTERS)
     }
 
     /// The batch that is sent to a peer at the end of the turn, if the link is open.

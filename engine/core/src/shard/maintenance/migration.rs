@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use piccolo_gossip::State;
 use piccolo_ring::group::{Group, Presence, Step};
-use piccolo_schema::features::{MODULE_TYPES, RELEASE_0_6};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
@@ -40,9 +39,6 @@ use snapshots::SnapshotSender;
 /// Limit on the slots that one turn checks for migration: a few tenths of a millisecond.
 const CHECKS_PER_TURN_MAX: usize = 256;
 
-/// The slots that each tick checks while a peer runs an old release. A round takes up to 3.2 s.
-const WITHHELD_CHECKS_PER_TICK: usize = 256;
-
 /// The interval at which migrating slots take their steps. Batching lets many slots share turns,
 /// frames and system calls, which saves a third of the work per key. A longer interval saves no
 /// more, and makes clients wait longer.
@@ -56,8 +52,6 @@ pub(crate) struct Migrations {
     expedited: SlotSet,
     /// The slot number at which the round-robin search for the next slot to expedite starts.
     next_to_expedite: usize,
-    /// The slot index at which [`Self::recheck_withheld_slots`] continues.
-    next_to_recheck: usize,
     /// The slot index at which [`Self::start_handovers`] continues.
     next_to_hand_over: usize,
     handovers_started_at: Moment,
@@ -122,26 +116,6 @@ impl Migrations {
         if !self.queue.slots_awaiting_unreachable_node.is_empty() {
             self.queue.first_replicas.check_if_due(slots, env);
         }
-    }
-
-    /// Checks the next few slots that are withheld from a node of an old release. No event reports
-    /// that the last data which that node cannot hold has expired or been deleted.
-    pub(super) fn recheck_withheld_slots(&mut self, slots: &mut Replicas, env: &ShardEnv) {
-        if !Replicas::has_older_peer(env) || !env.context.target.settled {
-            return;
-        }
-        let is_old =
-            |node| env.peers.on_old_release.contains(&node) || env.peers.lacks(node, MODULE_TYPES);
-        let end = slots.local_slots.len().min(self.next_to_recheck + WITHHELD_CHECKS_PER_TICK);
-        for slot_index in self.next_to_recheck..end {
-            let slot = slots.slot_at(slot_index);
-            let Some(group) = slots.group(slot) else { continue };
-            let mut owners = env.context.target.placement.owners(slot).iter();
-            if owners.any(|node| is_old(*node) && !group.config().has(*node)) {
-                self.mark_if_misplaced(slots, env, slot);
-            }
-        }
-        self.next_to_recheck = end % slots.local_slots.len();
     }
 
     /// Queues the slots marked for migration, and takes the steps that are due. Returns whether a
@@ -345,7 +319,7 @@ impl Migrations {
             Step::Learn(node) if slots.is_admission_deferred(env, slot, node) => true,
             Step::Learn(node) if slots.awaits_vote_transfer(env, slot, node) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) => {
-                !can_receive(slots, env, slot, node)
+                slots.presence_for_migration(env, slot, node) == Presence::Away
             }
             // The slot stops serving with this step, so wait for a follower that is only slow.
             Step::Reserve { informs: true, .. } => {
@@ -378,7 +352,7 @@ impl Migrations {
         to: NodeId,
     ) -> bool {
         self.queue.was_transferred_from(slot, to)
-            || !can_receive(slots, env, slot, to)
+            || slots.presence_for_migration(env, slot, to) == Presence::Away
             || slots.group(slot).is_some_and(|group| !slots.can_win(env, group, to))
             || !slots.has_disks_for_step(env, slot, Step::Transfer(to))
     }
@@ -444,12 +418,4 @@ fn is_replacement_unlinked(slots: &Replicas, env: &ShardEnv, slot: Slot, voter: 
 
 fn is_affected_by_handovers(env: &ShardEnv, slot: Slot) -> bool {
     env.context.conditions.leadership.affects(slot, env.context.target.placement.owners(slot))
-}
-
-/// Whether a node is reachable, and its release supports all that the slot holds.
-fn can_receive(slots: &Replicas, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
-    let obeys_read_only = !env.context.read_only.is_on || !env.peers.lacks(node, RELEASE_0_6);
-    slots.presence_for_migration(env, slot, node) != Presence::Away
-        && !slots.has_data_unsupported_by(env, slot, node)
-        && obeys_read_only
 }

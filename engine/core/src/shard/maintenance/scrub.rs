@@ -249,8 +249,7 @@ fn followers(slots: &Replicas, env: &ShardEnv, slot: Slot) -> Option<Vec<NodeId>
         slots.group(slot).filter(|group| group.serves() && !slots.damaged.contains(slot))?;
     let voters = &group.config().voters;
     let others = voters.iter().copied().filter(|voter| *voter != env.context.me);
-    let can_answer =
-        |node| group.is_synced(node) && env.peers.can_send_to(node) && env.peers.compares(node);
+    let can_answer = |node| group.is_synced(node) && env.peers.can_send_to(node);
     let voters_min = env.context.target.placement.owners(slot).len().max(2);
     (voters.len() >= voters_min && others.clone().all(can_answer)).then(|| others.collect())
 }

@@ -36,7 +36,7 @@ impl PeerClock {
 }
 
 impl Peers {
-    /// `None` for a peer of a release that does not send its clock.
+    /// `None` until the peer has sent its clock.
     #[inline]
     pub(crate) fn clock_of(&self, node: NodeId) -> Option<PeerClock> {
         self.nodes.find(node)?.clock

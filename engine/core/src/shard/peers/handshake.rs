@@ -190,9 +190,7 @@ impl Handshake {
         let protocol = self.negotiate_version(hello.protocol)?;
         let features = self.advertised_features();
         write_padding(out);
-        if features::has(features & hello.features, features::RELEASE_0_6)
-            && !context.switches.no_link_clocks
-        {
+        if !context.switches.no_link_clocks {
             link.write_clock(context.now.moment, out);
         }
         link::write_welcome(&Welcome { from: hello.to, protocol, features }, out);

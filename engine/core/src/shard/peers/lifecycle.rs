@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use piccolo_gossip::State;
 use piccolo_ring::group::Lane;
-use piccolo_schema::features::{PACKED_BATCHES, RELEASE_0_6, RENAMES, has};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link;
 use piccolo_schema::link::Item;
@@ -46,8 +45,6 @@ impl Peers {
         {
             self.disconnect(context, connection_id);
         }
-        self.on_old_release.retain(|id| self.nodes.iter().any(|peer| peer.id == *id));
-        self.on_earlier_release.retain(|id| self.nodes.iter().any(|peer| peer.id == *id));
         let new = views.iter().filter(|view| !self.contains(view.id));
         let is_large = is_large_cluster(views.len());
         let new: Vec<Peer> = new.map(|view| Peer::new(view.id, view.address, is_large)).collect();
@@ -170,14 +167,11 @@ impl Peers {
                 end.unanswered_since = None;
                 peer.update_lazy_link();
             }
-            let lacks = |wanted| matches!(item, Item::Welcome(it) if !has(it.features, wanted));
-            self.on_old_release.extend(lacks(RENAMES).then_some(node));
-            self.on_earlier_release.extend(lacks(RENAMES | RELEASE_0_6).then_some(node));
             if let Item::Welcome(welcome) = item
                 && let Some(peer) = self.nodes.find_mut(node)
             {
                 peer.features = welcome.features;
-                peer.link_state(lane).batch.allow_packing(welcome.features & PACKED_BATCHES != 0);
+                peer.link_state(lane).batch.allow_packing(true);
             }
             // A lazy link has dropped no message that would have to be repeated.
             self.events.extend((!was_lazy).then_some(LinkEvent::Opened(node, lane)));

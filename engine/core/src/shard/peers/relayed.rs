@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use piccolo_gossip::State;
 use piccolo_ring::group::Lane;
-use piccolo_schema::features::PARTIAL_FAILURES;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link::{self, Batch};
 use piccolo_schema::time::Moment;
@@ -256,9 +255,7 @@ impl Peers {
     }
 }
 
-/// Whether all members can relay, and gossip's indirect probes still reach `node`.
+/// Whether gossip's indirect probes still reach `node`.
 fn may_be_relayed(context: &Context, node: NodeId) -> bool {
-    let members = &context.members;
-    members.supports(PARTIAL_FAILURES)
-        && members.node(node).is_some_and(|it| it.state.is_live() && it.state != State::Suspect)
+    context.members.node(node).is_some_and(|it| it.state.is_live() && it.state != State::Suspect)
 }

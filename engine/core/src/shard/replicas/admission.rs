@@ -10,7 +10,6 @@ use std::time::Duration;
 use piccolo_ring::group::Lane;
 use piccolo_schema::admission::{Purpose, RoomAnswer, RoomRequest};
 use piccolo_schema::comparison::Comparison;
-use piccolo_schema::features::ADMISSION;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 use piccolo_store::SlotTable;
@@ -249,7 +248,7 @@ impl<O: Observer> Replicas<O> {
     }
 }
 
-/// Whether some member has a memory limit, and all members take part in admission.
+/// Whether some member has a memory limit.
 pub(crate) fn uses_admission(context: &Context) -> bool {
-    context.memory.smallest_node_limit_bytes != usize::MAX && context.members.supports(ADMISSION)
+    context.memory.smallest_node_limit_bytes != usize::MAX
 }

@@ -24,7 +24,7 @@ impl<O: Observer> Replicas<O> {
         self.feed.disk.as_ref().is_some_and(|disk| disk.wal.stores_votes())
     }
 
-    /// Starts storing terms and configs once every member knows durable voters.
+    /// Starts storing terms and configs once this node has joined other members.
     pub(crate) fn store_votes_if_allowed(&mut self, context: &Context) {
         if let Some(disk) = &mut self.feed.disk
             && !disk.wal.stores_votes()

@@ -248,8 +248,8 @@ impl<O: Observer> Replicas<O> {
         }
     }
 
-    /// Sends a message of the replica of `slot`. Withholds a record from a node that cannot decode
-    /// it, reports a vote to maintenance, and lets the observer delay a leader transfer.
+    /// Sends a message of the replica of `slot`. Reports a vote to maintenance, and lets the
+    /// observer delay a leader transfer.
     #[inline]
     fn send_message(
         &mut self,
@@ -259,9 +259,6 @@ impl<O: Observer> Replicas<O> {
         lane: Lane,
         message: &mut SlotMessage,
     ) {
-        if Self::has_older_peer(env) && self.withhold_undecodable(env, to, message) {
-            return;
-        }
         match message.body {
             Body::Ack { .. } if self.diff_applications.contains(slot) => return,
             // The leader would take the delayed changes for lost, and send a snapshot.
@@ -279,19 +276,19 @@ impl<O: Observer> Replicas<O> {
                 }
                 let (now, transfer) = (env.context.now.moment, (to, lane, message.take()));
                 if let Some((.., mut message)) = self.observers.delay_transfer(now, transfer) {
-                    self.send_when_durable(env, to, lane, &mut message);
+                    self.send_with_disk_info(env, to, lane, &mut message);
                 }
                 return;
             }
             _ => {}
         }
-        self.send_when_durable(env, to, lane, message);
+        self.send_with_disk_info(env, to, lane, message);
     }
 
     /// Sends a replica's message with its `DiskInfo`. For a node that would ignore that, the
     /// message may have to wait for an fsync instead.
     #[inline]
-    pub(crate) fn send_when_durable(
+    pub(crate) fn send_with_disk_info(
         &mut self,
         env: &mut ShardEnv,
         to: NodeId,
@@ -305,10 +302,6 @@ impl<O: Observer> Replicas<O> {
         {
             // The slot may have become unlogged with the change that is acknowledged.
             group.enable_disk(disk.mode_for(message.slot));
-            if env.peers.ignores_disk_info(to) && disk.must_fsync_for_old_node(message) {
-                disk.wal.log_term(message.slot, (group.era(), group.term()));
-                return disk.send_when_durable(&mut env.peers, to, message.take());
-            }
         }
         let info = group.disk_info(to, &message.body);
         env.peers.send_with_disk_info(to, lane, message, info);

@@ -17,7 +17,6 @@ mod working_set;
 use std::time::Duration;
 
 use piccolo_ring::group::Group;
-use piccolo_schema::features::EVICTS_FOR_FOLLOWERS;
 use piccolo_schema::time::Moment;
 use piccolo_store::Victims;
 
@@ -297,11 +296,9 @@ impl Eviction {
         }
         self.evict_above_grown_bytes.get_or_insert(grown);
         let (led, all) = (tally.led() as u128, (tally.led() + tally.followed()) as u128);
-        // Leaders without this feature never evict, and would fill all the memory freed here.
-        let all_evict = context.members.supports(EVICTS_FOR_FOLLOWERS);
         let due = led == all
             || !evicts_for_peers(context)
-            || all_evict && context.now.moment >= self.evict_own_share_at;
+            || context.now.moment >= self.evict_own_share_at;
         if due
             && (bytes > limit
                 || bytes > eviction_threshold

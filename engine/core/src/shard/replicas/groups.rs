@@ -3,11 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use piccolo_command::function::stored;
 use piccolo_gossip::State;
 use piccolo_ring::group::{Effect, Group, Lane, Presence, Step};
-use piccolo_schema::features::MODULE_TYPES;
-use piccolo_schema::features::{DATABASES, SCRIPT_TEXTS};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term};
 use piccolo_schema::slot_message::{Body, DiskInfo, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -378,55 +375,20 @@ impl<O: Observer> Replicas<O> {
         env: &'a ShardEnv,
         slot: Slot,
     ) -> Cow<'a, [NodeId]> {
-        self.with_substitutes(&env.context, slot, self.capable_owners(env, slot))
+        self.with_substitutes(&env.context, slot, owners_with_replacements(&env.context, slot))
     }
+}
 
-    /// The ring's owners of a slot. A member that would lose entries is replaced by another, and
-    /// every node picks the same replacement. So is a stopped owner without which the slot has no
-    /// majority.
-    fn capable_owners<'a>(&self, env: &'a ShardEnv, slot: Slot) -> Cow<'a, [NodeId]> {
-        let context = &env.context;
-        let (members, target_owners) = (&context.members, context.target.placement.owners(slot));
-        let substitutes = substitutes_needed(context, slot);
-        if substitutes == 0
-            && !target_owners.iter().any(|node| self.has_data_unsupported_by(env, slot, *node))
-        {
-            return target_owners.into();
-        }
-        let rotated = members.nodes.iter().cycle().skip(slot.index() % members.nodes.len());
-        let others = rotated.take(members.nodes.len()).filter(|node| {
-            node.state.is_live()
-                && node.state != State::Leaving
-                && (substitutes == 0 || node.state == State::Alive)
-                && node.weight > 0
-                && !target_owners.contains(&node.id)
-        });
-        let all = target_owners.iter().copied().chain(others.map(|node| node.id));
-        let is_old =
-            |node| members.old.contains(&node) || self.has_data_newer_than(env, slot, node);
-        all.filter(|node| !is_old(*node)).take(target_owners.len() + substitutes).collect()
+/// The ring's owners of a slot, and a replacement for each stopped owner without which the slot has
+/// no majority. Every node picks the same replacements.
+fn owners_with_replacements(context: &Context, slot: Slot) -> Cow<'_, [NodeId]> {
+    let (nodes, owners) = (&context.members.nodes, context.target.placement.owners(slot));
+    let substitutes = substitutes_needed(context, slot);
+    if substitutes == 0 {
+        return owners.into();
     }
-
-    /// Whether a slot holds data that an older node may not support, and would lose.
-    pub(crate) fn has_data_unsupported_by(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
-        let Context { members, hasher, .. } = &env.context;
-        let tables = &self.local_slots[self.slot_index(slot)].table;
-        members.old.contains(&node)
-            && (!members.supports(DATABASES | SCRIPT_TEXTS)
-                && tables.first_database_from(1).is_some()
-                || tables.has_collections(hasher))
-            || self.has_data_newer_than(env, slot, node)
-    }
-
-    /// Whether a slot has module types or hash fields with an expiry time, which `node` cannot
-    /// decode, or function libraries, which its SCRIPT FLUSH would delete.
-    fn has_data_newer_than(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
-        let tables = &self.local_slots[self.slot_index(slot)].table;
-        env.peers.on_old_release.contains(&node)
-            && (tables.iter().any(|(_, table)| table.hashes_with_field_ttl() > 0)
-                || slot == stored::slot() && stored::has_libraries(tables, &env.context.hasher))
-            || tables.may_need_release_0_5()
-                && env.peers.is_known_to_lack(node, MODULE_TYPES)
-                && tables.has_module_types(&env.context.hasher)
-    }
+    let rotated = nodes.iter().cycle().skip(slot.index() % nodes.len()).take(nodes.len());
+    let others =
+        rotated.filter(|it| it.state == State::Alive && it.weight > 0 && !owners.contains(&it.id));
+    owners.iter().copied().chain(others.map(|node| node.id).take(substitutes)).collect()
 }

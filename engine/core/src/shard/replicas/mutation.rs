@@ -3,12 +3,12 @@
 
 use std::ops::Range;
 
-use piccolo_ring::group::{ANY_RING, Group};
+use piccolo_ring::group::Group;
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6, RENAMES, has};
-use piccolo_schema::ids::{NodeId, Version};
+use piccolo_schema::ids::Version;
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
-use piccolo_schema::slot_message::{Body, Change, ChangeKind, Records, SlotMessage};
+use piccolo_schema::slot_message::Records;
 use piccolo_store::apply::apply;
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::records::NotARecord;
@@ -20,7 +20,6 @@ use super::change_feed::{Delta, SlotChange};
 use super::disk_quorum::needs_own_disk;
 use super::local_slot::LocalSlot;
 use super::observer::Observer;
-use super::system_keys::features_of_change;
 use super::system_keys::is_exported;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -279,57 +278,6 @@ impl<O: Observer> Replicas<O> {
             }
             group.append(records, &mut |_| None, out);
         });
-    }
-
-    /// Whether records or slots may have to be withheld from a peer.
-    #[inline]
-    pub(crate) fn has_older_peer(env: &ShardEnv) -> bool {
-        !env.context.members.supports(RELEASE_0_5 | RELEASE_0_6)
-            || !env.peers.on_earlier_release.is_empty()
-    }
-
-    /// Withholds a message from a node that cannot decode its records, and then needs a snapshot.
-    /// Such a node counted as dead when the change was made. The releases without renames also lack
-    /// the expiry times of fields. Returns whether the message was withheld.
-    #[cold]
-    pub(super) fn withhold_undecodable(
-        &mut self,
-        env: &mut ShardEnv,
-        to: NodeId,
-        message: &SlotMessage,
-    ) -> bool {
-        let lacks_renames = env.peers.on_old_release.contains(&to);
-        let is_new = |records: &[u8]| {
-            let features = features_of_change(records);
-            env.peers.lacks(to, features)
-                || lacks_renames
-                    && (features != 0
-                        || records::has_rename(records)
-                        || records::has_field_expiry(records))
-        };
-        let has_new_records = |change: &Change| match &change.kind {
-            ChangeKind::Data(records) => is_new(records),
-            ChangeKind::Empty | ChangeKind::Config(_) => false,
-        };
-        let withholds = (lacks_renames || env.peers.lacks(to, RELEASE_0_5 | RELEASE_0_6))
-            && match &message.body {
-                Body::Append { changes, .. } => changes.iter().any(has_new_records),
-                Body::Piece { records, .. } => is_new(records),
-                // After a withheld chunk, the node would install a snapshot with a hole.
-                Body::Close { .. } => self
-                    .group(message.slot)
-                    .is_some_and(|it| it.followers_needing_snapshot().any(|node| node == to)),
-                _ => false,
-            };
-        if withholds {
-            // Opening a snapshot and aborting it unannounced marks the follower as needing one.
-            self.with_group_then_run_effects(env, self.slot_index(message.slot), |group, _, _| {
-                group.open_snapshot(to, 0, ANY_RING, &mut Vec::new());
-                group.abort_snapshot(to);
-            });
-            self.pending_checks.slots_to_check_for_migration.insert(message.slot);
-        }
-        withholds
     }
 }
 

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_ring::group::Group;
-use piccolo_schema::features::RELEASE_0_5;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
@@ -121,7 +120,6 @@ impl<O: Observer> Replicas<O> {
 /// write waits for them to expire.
 fn allows_leases(context: &Context) -> bool {
     context.settings.has_local_reads()
-        && context.members.supports(RELEASE_0_5)
         && !context.members.is_leaving(context.me)
         && context.pops_paused_at.is_none()
 }

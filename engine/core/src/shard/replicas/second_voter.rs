@@ -6,7 +6,6 @@
 
 use piccolo_gossip::State;
 use piccolo_ring::group::{Presence, Safeguards};
-use piccolo_schema::features::RESERVED_VOTES;
 use piccolo_schema::ids::Slot;
 
 use super::Replicas;
@@ -22,8 +21,7 @@ impl<O: Observer> Replicas<O> {
         let needs_two_voters = context.settings.acks == Acks::Majority
             && context.target.placement.replicas() >= 3
             && context.members.has_three;
-        let reserves_votes = needs_two_voters && context.members.supports(RESERVED_VOTES);
-        let safeguards = Safeguards { needs_two_voters, reserves_votes };
+        let safeguards = Safeguards { needs_two_voters, reserves_votes: needs_two_voters };
         if std::mem::replace(&mut self.replication_safeguards, safeguards) == safeguards {
             return;
         }

@@ -36,16 +36,6 @@ pub(super) fn require_format_for_tables(wal: &mut WalBuffer, tables: &Tables, ha
     });
 }
 
-/// The [required features](Record::required_features) of a change, and of intents that it stores.
-pub(crate) fn features_of_change(mut records: &[u8]) -> u64 {
-    let each = std::iter::from_fn(|| records::take_next(&mut records).ok()?);
-    each.fold(0, |all, (database, record)| {
-        let stored =
-            if database == Database::SYSTEM { features_of_system_record(&record) } else { 0 };
-        all | stored | record.required_features()
-    })
-}
-
 /// An intent's records follow a slot number.
 pub(crate) fn features_of_intent(intent: &[u8]) -> u64 {
     intent.get(size_of::<u16>()..).map_or(0, records::required_features)

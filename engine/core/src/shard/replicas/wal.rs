@@ -230,13 +230,6 @@ impl WalState {
         }
     }
 
-    /// Whether an acknowledgement or a `TimeoutNow` must wait for an fsync, because its receiver
-    /// takes it for a durable position or a vote.
-    pub(super) fn must_fsync_for_old_node(&self, message: &SlotMessage) -> bool {
-        self.wal.stores_votes()
-            || matches!(message.body, Body::Ack { .. }) && self.is_unstored(message.slot)
-    }
-
     /// Sends a message once the slot's current state is durable. If the disk is behind or the slot
     /// is unlogged, the message is dropped, and the other node asks again. An unlogged slot's
     /// checkpoint is then prioritized.

@@ -5,7 +5,6 @@
 
 use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::{NodeId, Slot, Version};
 use piccolo_schema::link::Validity;
 use piccolo_schema::shard_message::{ShardMessage, WatchedKeys};
@@ -27,7 +26,7 @@ impl<O: Observer> Replicas<O> {
         let local_slot = &mut self.local_slots[self.partition.slot_index(slot)];
         let Some(watches) = local_slot.table.watches_mut().take() else { return };
         let keys = WatchedKeys { era: local_slot.era(), last, records: watches.export(last.term) };
-        if !keys.records.is_empty() && env.context.members.supports(RELEASE_0_6) {
+        if !keys.records.is_empty() {
             let body = ShardMessage::WatchedKeys(keys).encode();
             let work = env.direct_request(slot, Database::FIRST, &body);
             env.send_request(to, Lane::Ordinary, UNANSWERED_ID, &work, Validity::default());

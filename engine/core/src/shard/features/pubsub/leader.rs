@@ -248,7 +248,7 @@ pub(super) fn on_publication_finished(replicas: &mut Replicas, env: &mut ShardEn
         if !no_transfer_until.contains_key(&slot)
             && let Some(((to, lane, mut message), _)) = delayed_transfers.remove(&slot)
         {
-            replicas.send_when_durable(env, to, lane, &mut message);
+            replicas.send_with_disk_info(env, to, lane, &mut message);
         }
     }
 }
@@ -261,7 +261,7 @@ pub(crate) fn send_overdue_transfers(replicas: &mut Replicas, env: &mut ShardEnv
     for (_, ((to, lane, mut message), _)) in
         delayed.extract_if(.., |_, it| it.1 <= now).collect::<Vec<_>>()
     {
-        replicas.send_when_durable(env, to, lane, &mut message);
+        replicas.send_with_disk_info(env, to, lane, &mut message);
     }
 }
 

@@ -6,16 +6,13 @@ use std::time::Duration;
 
 use piccolo_ring::group::{Cursor, Group};
 use piccolo_schema::comparison::Comparison;
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
-use piccolo_schema::ids::{NodeId, Version};
+use piccolo_schema::ids::Version;
 use piccolo_schema::limits::{DIFF_PART_BYTES_TARGET, LISTING_BYTES_TARGET};
 use piccolo_schema::time::Moment;
 use piccolo_store::{KeyHasher, Listing, Tables};
 
 use crate::shard::context::Context;
-use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::retransmits::RETRANSMIT_INTERVAL;
-use crate::shard::replicas::system_keys::features_of_change;
 
 /// The target size of one snapshot chunk.
 const CHUNK_BYTES_TARGET: usize = 64 << 10;
@@ -88,21 +85,14 @@ impl OutgoingDiff {
         matches!(self.phase, Phase::AllEntries)
     }
 
-    /// Handles an answer of the receiver `from`. Ignores a repeated one.
-    pub(super) fn on_answer(
-        &mut self,
-        env: &ShardEnv,
-        group: &Group,
-        from: NodeId,
-        answer: Comparison,
-    ) {
-        let context = &env.context;
+    /// Handles an answer of the receiver. Ignores a repeated one.
+    pub(super) fn on_answer(&mut self, context: &Context, group: &Group, answer: Comparison) {
         let gauges = &context.own_shared_counters().comparisons;
         self.phase = match (std::mem::replace(&mut self.phase, Phase::Failed), answer) {
             (_, Comparison::Refused) => Phase::Failed,
             (Phase::AwaitingBase, Comparison::Base(None)) => Phase::AllEntries,
             (Phase::AwaitingBase, Comparison::Base(Some((era, last)))) => {
-                if group.backlog_reaches(era, last) && can_read_backlog(env, group, from, last) {
+                if group.backlog_reaches(era, last) {
                     gauges.backlog_diffs.add(1);
                     Phase::Backlog(last)
                 } else {
@@ -168,12 +158,4 @@ impl OutgoingDiff {
             _ => Comparison::BaseQuery,
         })
     }
-}
-
-/// Whether `node` can decode the changes after `last`. They may be from while it counted as dead.
-fn can_read_backlog(env: &ShardEnv, group: &Group, node: NodeId, last: Version) -> bool {
-    let mut records = Vec::new();
-    !env.peers.lacks(node, RELEASE_0_5 | RELEASE_0_6)
-        || group.write_backlog(last, usize::MAX, &mut records).is_some()
-            && !env.peers.lacks(node, features_of_change(&records))
 }

@@ -102,7 +102,7 @@ impl SnapshotSender {
         if let Some(diff) = self.diffs.get_mut(&(slot, from)).filter(|it| it.snapshot == snapshot)
             && let Some(group) = slots.group(slot)
         {
-            diff.on_answer(env, group, from, answer);
+            diff.on_answer(&env.context, group, answer);
         }
     }
 
@@ -181,9 +181,7 @@ impl SnapshotSender {
         self.last_receiver_and_start_by_slot.insert(slot, (node, now));
         env.context.counters.snapshots_sent += 1;
         let mut snapshot = env.context.counters.snapshots_sent;
-        if env.peers.compares(node)
-            && slots.local_slots[slot_index].table.uncompressed_bytes() >= DIFFED_SLOT_BYTES_MIN
-        {
+        if slots.local_slots[slot_index].table.uncompressed_bytes() >= DIFFED_SLOT_BYTES_MIN {
             snapshot |= DIFF_OFFER_BIT;
             self.diffs.insert((slot, node), OutgoingDiff::new(snapshot, now));
         }

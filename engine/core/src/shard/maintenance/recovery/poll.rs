@@ -135,10 +135,7 @@ impl RecoveryPolls {
             Role::Inactive => reaches_all || !is_led,
             _ if !reaches_all => false,
             Role::Absent => {
-                let yields = |node: &NodeId| {
-                    tie_breaker(slot, *node) < tie_breaker(slot, me)
-                        || poll_members.unaware.contains(node)
-                };
+                let yields = |node: &NodeId| tie_breaker(slot, *node) < tie_breaker(slot, me);
                 !is_led && poll_members.others.iter().all(yields)
             }
             Role::Follower => {
@@ -225,8 +222,7 @@ impl RecoveryPolls {
             PollMessage::Status(held) => {
                 self.in_flight_query_window.record_answer(from, slot, env.context.now.moment);
                 if let Some(poll) = self.polls.get_mut(&slot)
-                    && (number == query_number_at(poll.start_at)
-                        || poll_members.unaware.contains(&from))
+                    && number == query_number_at(poll.start_at)
                     && poll.has_begun
                     && !poll.has_answer_of(from)
                 {
@@ -259,10 +255,6 @@ impl RecoveryPolls {
         }
         let is_complete = poll.has_answers_of(&env.context.members.roll.others);
         let (own, mut all) = (replica_status(slots, slot), std::mem::take(&mut poll.answers));
-        // A node that does not support polls never starts one, so it must not win the tie-break.
-        all.retain(|(node, held)| {
-            held.is_active() || !env.context.members.roll.unaware.contains(node)
-        });
         all.push((me, own));
         let checksums = std::mem::take(&mut poll.checksums);
         self.checksums.exclude_damaged(slots, env, slot, &mut all, checksums);

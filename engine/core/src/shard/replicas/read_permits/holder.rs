@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_ring::group::Group;
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::shard_message::{PermitGrant, PermitRequest, ShardMessage};
 use piccolo_schema::time::Moment;
@@ -201,13 +200,9 @@ impl Lease {
     }
 }
 
-/// The shard that could issue a permit to this follower. Release 0.5.0 does not count, because its
-/// permits outlast a transaction's locks.
+/// The shard that could issue a permit to this follower.
 fn issuer_of(context: &Context, group: &Group) -> Option<ShardAddress> {
-    let Context { members, conditions, .. } = context;
-    let issuer = group.permit_issuer()?;
-    let is_safe = members.supports(RELEASE_0_6) || conditions.upgraded_nodes.contains(&issuer);
-    shard_on(members, is_safe.then_some(issuer)?, group.slot())
+    shard_on(&context.members, group.permit_issuer()?, group.slot())
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use piccolo_ring::group::Lane;
 use piccolo_schema::comparison::{ChecksumCursor, Comparison};
-use piccolo_schema::features::DURABLE_VOTERS;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::SlotMessage;
 use piccolo_wal::position::SlotPosition;
@@ -21,11 +20,9 @@ use crate::shard::protocol::replica::ReplicaStatus;
 pub(super) struct InactiveChecksums(BTreeMap<Slot, (SlotPosition, u64)>);
 
 impl InactiveChecksums {
-    /// The checksum of a slot's inactive replica. `None` while a member would decide the poll
-    /// without checksums, since all members must choose the same winner.
+    /// The checksum of a slot's inactive replica, if it has one.
     pub(super) fn of(&mut self, slots: &Replicas, context: &Context, slot: Slot) -> Option<u64> {
-        let all_compare = context.members.supports(DURABLE_VOTERS);
-        let replica = slots.inactive_replica(slot).filter(|_| all_compare)?;
+        let replica = slots.inactive_replica(slot)?;
         let (position, checksum) = self.0.entry(slot).or_default();
         if std::mem::replace(position, replica.position) != replica.position {
             *checksum = replica.table.checksum(&context.hasher, ChecksumCursor::default()).value;

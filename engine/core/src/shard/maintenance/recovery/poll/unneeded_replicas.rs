@@ -22,8 +22,7 @@ pub(super) struct UnneededInactiveReplicas(BTreeMap<Slot, (SlotPosition, Moment)
 
 impl UnneededInactiveReplicas {
     /// Asks the slot's leader whether the slot is durable, once the inactive replica here has been
-    /// unneeded for `ANSWER_VALIDITY`. Drops it without asking if the leader does not support
-    /// polls.
+    /// unneeded for `ANSWER_VALIDITY`.
     pub(super) fn check_slot(&mut self, slots: &mut Replicas, env: &mut ShardEnv, slot: Slot) {
         let Some(position) = unneeded_replica_position(slots, env, slot) else {
             self.0.remove(&slot);
@@ -37,17 +36,9 @@ impl UnneededInactiveReplicas {
             *seen = (position, now + ANSWER_VALIDITY);
         }
         let leader = slots.routes.get(slot).leader;
-        if now < seen.1 || !env.peers.is_reachable(leader) {
-            return;
-        }
-        if env.context.members.roll.unaware.contains(&leader) {
-            slots.drop_inactive_replica(slot);
-        } else {
-            env.peers.send(
-                leader,
-                Lane::Ordinary,
-                PollMessage::DurableQuery.message(slot, query_number_at(seen.1)),
-            );
+        if now >= seen.1 && env.peers.is_reachable(leader) {
+            let query = PollMessage::DurableQuery.message(slot, query_number_at(seen.1));
+            env.peers.send(leader, Lane::Ordinary, query);
         }
     }
 
