@@ -520,16 +520,12 @@ fn format_6_loads_with_all_parts_of_a_diff() {
 }
 
 #[test]
-fn a_directory_gets_format_5_with_the_first_expiry_time_of_a_field() {
-    let data = folder("format-5-first").join("data");
-    let mut node = node_on(&data, "always").flags(["--key-groups=none"]);
-    let mut client = start(&mut node);
-    for (command, format) in [
-        ("HSETEX h FIELDS 2 a 1 b 2", 3),
-        ("HEXPIRE h 0 FIELDS 1 a", 3),
-        ("HEXPIRE h 999 FIELDS 1 b", 5),
-    ] {
-        assert_eq!(call_line(&mut client, command).error(), None);
-        assert_eq!(fs::read(data.join("node")).unwrap()[8], format, "{command}");
+#[ignore = "needs tar"]
+fn an_old_directory_gets_format_10_at_the_start() {
+    let data = unpack_fixture("format-3").join("data");
+    let mut node = node_on(&data, "everysec");
+    start(&mut node);
+    for name in ["node", "node.copy"] {
+        assert_eq!(fs::read(data.join(name)).unwrap()[b"PICONODE".len()], 10, "{name}");
     }
 }

@@ -32,11 +32,6 @@ fn assert_version(cluster: &Cluster, version: i64) {
     }
 }
 
-/// The format version in the file `node` of a data directory.
-fn disk_format(directory: &str) -> u8 {
-    std::fs::read(format!("{directory}/node")).unwrap()[b"PICONODE".len()]
-}
-
 #[test]
 fn libraries_survive_flushes_and_a_crash_and_are_part_of_a_backup() {
     let case = folder("functions-data");
@@ -44,13 +39,11 @@ fn libraries_survive_flushes_and_a_crash_and_are_part_of_a_backup() {
     let flags = ["--data-dir", &data, "--sync", "always", "--key-groups=none"];
     let mut node = Node::start_single("functions", &flags);
     assert_eq!(node.connect().call_retrying(&["SCRIPT", "FLUSH"]), Reply::ok());
-    assert_eq!(disk_format(&data), 3);
     load_version(&node, 7);
     assert_eq!(node.connect().call(&["FLUSHALL"]), Reply::ok());
     node.kill();
     run_ok(Command::new(piccolo()).args(["backup", &copy, "--data-dir", &data]));
     for directory in [data, copy] {
-        assert_eq!(disk_format(&directory), 5);
         let node = Node::start_single("functions", &["--data-dir", &directory]);
         assert_eq!(node.connect().call_retrying(&["FCALL", "f", "1", "k"]), Reply::Integer(7));
     }

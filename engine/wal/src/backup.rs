@@ -36,13 +36,11 @@ impl Backup {
     ///
     /// The directory has no WAL, or cannot be read. Damage in a block is no error: see `damage`.
     pub fn verify(source: &mut impl Directory) -> Result<Self, DiskError> {
-        let (mut node, mut reader) = loop {
+        let (node, mut reader) = loop {
             let node = NodeFile::read(source)?.ok_or(DiskError::Unused)?;
             let reader = Reader::open(source, &node)?;
-            // Retry if a rewrite has just finished and deleted segments, or the format has changed.
-            let is_same = |it: NodeFile| {
-                it.live_segment_numbers == node.live_segment_numbers && it.format == node.format
-            };
+            // Retry if a rewrite has just finished and deleted segments.
+            let is_same = |it: NodeFile| it.live_segment_numbers == node.live_segment_numbers;
             if NodeFile::read(source)?.is_some_and(is_same) {
                 break (node, reader);
             }
@@ -64,8 +62,8 @@ impl Backup {
                 Err(error) => return Err(error),
             }
         };
-        // The blocks that were written meanwhile may need a later format.
-        node.format = NodeFile::read(source)?.map_or(node.format, |it| it.format.max(node.format));
+        // Fails if a later release has started meanwhile, whose blocks may need a newer format.
+        NodeFile::read(source)?;
         Ok(Self { node, reader, verified_segment_end_offsets, damage })
     }
 

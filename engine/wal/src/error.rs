@@ -5,26 +5,12 @@ use std::path::PathBuf;
 
 use super::directory::is_unreadable;
 
-/// The first format with the intents and decisions of transactions, and with rename records.
-pub(super) const TRANSACTIONS_FORMAT: u16 = 4;
-/// The first format with the expiry times of hash fields.
-pub(super) const FIELD_EXPIRY_FORMAT: u16 = 5;
-/// The first format with function libraries.
-pub(super) const LIBRARIES_FORMAT: u16 = 5;
-/// The first format with diffs in several parts.
-pub(super) const DIFFS_FORMAT: u16 = 6;
-/// The first format with terms and configs.
+/// The first format whose `node` file has the votes byte.
 pub(super) const VOTES_FORMAT: u16 = 7;
-/// The first format with a locator other than the plain one.
+/// The first format whose `node` file has a locator.
 pub(super) const LOCATOR_FORMAT: u16 = 8;
-/// The first format with staged transactions, which need the feature `PARALLEL_COMMIT`.
-pub(super) const STAGING_FORMAT: u16 = 9;
-/// The first format with range removals and module types, which need the feature `RELEASE_0_5`.
-pub(super) const RELEASE_0_5_FORMAT: u16 = 9;
-/// The first format with the records and operations that need the feature `RELEASE_0_6`.
-pub(super) const RELEASE_0_6_FORMAT: u16 = 10;
-/// The newest format version of a data directory that this build reads.
-pub(super) const FORMAT: u16 = RELEASE_0_6_FORMAT;
+/// The format of a data directory that this build writes, and the newest that it reads.
+pub(super) const FORMAT: u16 = 10;
 
 const RECOVERY_ADVICE: &str = "start the node on a backup, or on the output of `piccolo backup \
     --up-to-damage` for this directory, or on an empty directory if other nodes have replicas";

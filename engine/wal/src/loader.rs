@@ -127,7 +127,7 @@ impl<D: Directory> WalLoader<D> {
 
     /// Records this start in the `node` file if the node has a cluster, fsyncs the segments that
     /// were read, and creates the writer that appends to them. `shards` is 0 if keys are not
-    /// persisted.
+    /// persisted. This upgrades the directory's format, so call it after every check of the start.
     ///
     /// # Errors
     ///

@@ -32,8 +32,6 @@ pub struct Block {
     pub(super) requires_fsyncs: Option<bool>,
     /// A caller is waiting for the block to become durable.
     pub(super) is_urgent: bool,
-    /// The format that the directory must have before the block is written; 0 for any.
-    pub(super) format_min: u16,
     /// The shard's fsync policy, once it has been changed at run time.
     pub(super) policy: Option<SyncPolicy>,
 }
@@ -60,7 +58,6 @@ impl Block {
             has_incomplete_replicas: false,
             requires_fsyncs: None,
             is_urgent: false,
-            format_min: 0,
             policy: None,
         }
     }

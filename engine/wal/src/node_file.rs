@@ -19,9 +19,6 @@ use super::segment;
 const MAGIC: &[u8] = b"PICONODE";
 /// The names of the two copies of the `node` file.
 pub(super) const FILE_NAMES: [&str; 2] = ["node", "node.copy"];
-/// The format written until the WAL needs a newer one, so that a downgrade to release 0.2.0 can
-/// still open the directory.
-const WRITTEN_FORMAT_MIN: u16 = 3;
 /// At most this many bytes of a copy are read.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -39,8 +36,8 @@ pub enum StoredVotes {
 /// The contents of the `node` file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeFile {
-    /// The directory's format. Releases that know only older formats refuse it. It never decreases.
-    pub(super) format: u16,
+    /// The format in which the file was read. Each write stores [`FORMAT`].
+    format: u16,
     /// See [`Self::limit_format`]. It is not stored.
     format_max: u16,
     /// The cluster's id and the other members, as last persisted.
@@ -68,7 +65,7 @@ impl NodeFile {
     /// The file of a node that has never been in a cluster.
     pub(crate) fn blank(name: &str) -> Self {
         Self {
-            format: WRITTEN_FORMAT_MIN,
+            format: FORMAT,
             format_max: FORMAT,
             roster: Roster::default(),
             locator: Locator::default(),
@@ -97,8 +94,7 @@ impl NodeFile {
             };
             match content(&bytes) {
                 Some((format @ 1..=FORMAT, fields, last_instance)) => {
-                    let node = Self::parse(format.max(WRITTEN_FORMAT_MIN), fields, 1 - copy);
-                    let node = node.ok_or(DiskError::NodeFile)?;
+                    let node = Self::parse(format, fields, 1 - copy).ok_or(DiskError::NodeFile)?;
                     // A torn write can leave the frame whole, and the id behind it damaged.
                     let last_instance = last_instance
                         .or_else(|| content(&read_copy(directory, FILE_NAMES[1 - copy]).ok()?)?.2);
@@ -149,14 +145,6 @@ impl NodeFile {
         if self.format > format_max { Err(self.format) } else { Ok(()) }
     }
 
-    /// Sets the locator, and a format that keeps out the releases that would ignore it.
-    pub(super) fn set_locator(&mut self, locator: Locator) {
-        if !locator.is_plain() {
-            self.format = self.format.max(LOCATOR_FORMAT);
-        }
-        self.locator = locator;
-    }
-
     /// The first segment of the rewrite in progress, if any.
     pub(super) fn unfinished_rewrite_segment(&self) -> Option<u64> {
         Some(self.rewrite_first_segment).filter(|first| {
@@ -178,12 +166,11 @@ impl NodeFile {
         Ok(())
     }
 
-    /// Writes and fsyncs both copies, one after the other.
+    /// Writes and fsyncs both copies, one after the other, in the current format.
     pub(crate) fn write(&mut self, directory: &mut impl Directory) -> io::Result<()> {
-        if self.format > self.format_max {
+        if FORMAT > self.format_max {
             return Err(io::Error::other(format!(
-                "new data needs format {}, which --compatible-with forbids: remove that flag",
-                self.format
+                "new data needs format {FORMAT}, which --compatible-with forbids: remove that flag"
             )));
         }
         let Range { start, end } = self.live_segment_numbers;
@@ -191,12 +178,10 @@ impl NodeFile {
             [start, end, self.rewrite_first_segment, self.last_durable_block].map(u64::to_le_bytes);
         let mut content = [&self.roster.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
         write_length_prefixed(self.name.as_bytes(), &mut content);
-        content.extend((self.format >= VOTES_FORMAT).then_some(self.votes as u8));
-        if self.format >= LOCATOR_FORMAT {
-            write_length_prefixed(self.locator.encode().as_bytes(), &mut content);
-        }
+        content.push(self.votes as u8);
+        write_length_prefixed(self.locator.encode().as_bytes(), &mut content);
         write_members(&self.roster.members, &mut content);
-        let mut bytes = frame_with_checksum(self.format, &content);
+        let mut bytes = frame_with_checksum(FORMAT, &content);
         if let Some(last_instance) = self.last_instance {
             bytes.extend(last_instance.0.to_le_bytes());
             bytes.extend(checksum(&bytes, 0).to_le_bytes());
@@ -277,14 +262,11 @@ mod tests {
     use crate::simulated::Disk;
 
     #[test]
-    fn a_limit_keeps_the_format_on_disk_unless_it_comes_too_late() {
+    fn no_format_above_the_limit_is_written() {
         let (mut disk, mut file) = (Disk::default(), NodeFile::blank("a"));
-        file.limit_format(VOTES_FORMAT).unwrap();
-        for (format, is_written) in [(VOTES_FORMAT, true), (LOCATOR_FORMAT, false)] {
-            file.format = format;
-            assert_eq!(file.write(&mut disk).is_ok(), is_written);
-        }
-        let mut stored = NodeFile::read(&mut disk).unwrap().unwrap();
-        assert_eq!(stored.limit_format(VOTES_FORMAT - 1), Err(VOTES_FORMAT));
+        assert_eq!(file.limit_format(FORMAT - 1), Err(FORMAT));
+        assert!(file.write(&mut disk).is_err() && disk.names().unwrap().is_empty());
+        assert_eq!(file.limit_format(FORMAT), Ok(()));
+        file.write(&mut disk).unwrap();
     }
 }

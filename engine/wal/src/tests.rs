@@ -1,3 +1,4 @@
+mod formats;
 mod instance;
 mod passes;
 mod preallocation;

@@ -12,16 +12,11 @@ mod votes;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6, has};
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
+use piccolo_store::KeyHasher;
 use piccolo_store::slot_set::SlotSet;
-use piccolo_store::{KeyHasher, Tables};
 
-use super::error::{
-    FIELD_EXPIRY_FORMAT, LIBRARIES_FORMAT, RELEASE_0_5_FORMAT, RELEASE_0_6_FORMAT, STAGING_FORMAT,
-    TRANSACTIONS_FORMAT,
-};
 use super::item::WalItem;
 use super::message::{Block, DiskFault, DiskStatus};
 use super::policy::SyncPolicy;
@@ -277,46 +272,6 @@ impl WalBuffer {
     fn seal_if_full(&mut self) {
         if self.open_block.bytes.len() >= BLOCK_BYTES_TARGET && !self.keeps_block_open {
             self.seal();
-        }
-    }
-
-    /// Upgrades the directory's format before anything more is written to it. Call this before
-    /// an intent, a decision or a rename is logged: release 0.2.0 would not apply it.
-    pub fn require_transactions_format(&mut self) {
-        self.open_block.format_min = self.open_block.format_min.max(TRANSACTIONS_FORMAT);
-    }
-
-    /// Likewise before a staged transaction is logged: release 0.4.0 would never finish it.
-    pub fn require_staging_format(&mut self) {
-        self.open_block.format_min = self.open_block.format_min.max(STAGING_FORMAT);
-    }
-
-    /// Likewise before a function library is logged: SCRIPT FLUSH of release 0.2.0 would delete it.
-    pub fn require_libraries_format(&mut self) {
-        self.open_block.format_min = self.open_block.format_min.max(LIBRARIES_FORMAT);
-    }
-
-    /// Likewise before an intent with a range removal or a module type is logged.
-    pub fn require_release_0_5_format(&mut self) {
-        self.open_block.format_min = self.open_block.format_min.max(RELEASE_0_5_FORMAT);
-    }
-
-    /// Likewise before records with these required features are logged.
-    pub fn require_format_for_features(&mut self, features: u64) {
-        if has(features, RELEASE_0_6) {
-            self.open_block.format_min = self.open_block.format_min.max(RELEASE_0_6_FORMAT);
-        } else if has(features, RELEASE_0_5) {
-            self.require_release_0_5_format();
-        }
-    }
-
-    /// Upgrades the directory's format if the records of these tables may have expiry times of
-    /// hash fields, range removals, module types or patches. Call this before they are logged.
-    #[inline]
-    pub fn require_format_for(&mut self, tables: &Tables) {
-        if tables.has_newer_operations() {
-            self.open_block.format_min = self.open_block.format_min.max(FIELD_EXPIRY_FORMAT);
-            self.require_format_for_features(tables.required_features());
         }
     }
 

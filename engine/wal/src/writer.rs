@@ -244,7 +244,7 @@ impl<D: Directory> Writer<D> {
     fn append_below(&mut self, now: Moment, segment_bytes: u64) -> bool {
         let queued = || self.unsynced_blocks.range(self.written_block_count..);
         // These change the `node` file, which must be durable first.
-        if queued().any(|it| !self.chain.has_format_for(it) || it.requires_fsyncs.is_some()) {
+        if queued().any(|it| it.requires_fsyncs.is_some()) {
             return true;
         }
         if queued().any(|block| block.item_bytes > 0) {
@@ -555,7 +555,7 @@ impl<D: Directory> Writer<D> {
     }
 
     /// Preallocates the open segment if a caller waits for a small fsync. Only a durable voter
-    /// does: `piccolo backup` of an earlier release expects that segments are only appended to.
+    /// does.
     fn preallocate_for_awaited_fsync(&mut self) -> io::Result<()> {
         let bytes = PREALLOCATED_BYTES_MAX.min(self.segment_bytes / EARLY_SYNC_BYTES_DIVISOR);
         let is_awaited = self.policy == SyncPolicy::Always || self.next_sync_at == Moment(0);

@@ -14,7 +14,7 @@ const STATE_BITS_PER_RELEASE_MAX: usize = 1;
 const UNRELEASED_BIT: &str = "RELEASE_0_8";
 /// The variants of `ShardMessage` in release 0.7.0.
 const RELEASED_SHARD_MESSAGES: usize = 37;
-/// The files that define what a directory stores, and how many lines did so in release 0.7.0.
+/// The files that define what a directory stores, and how many lines define what 0.7.0 reads.
 const RELEASED_STORED_KINDS: [(&str, usize); 10] = [
     ("engine/core/src/register/table.rs", 6),
     ("engine/core/src/users/stored_settings.rs", 2),
@@ -22,9 +22,9 @@ const RELEASED_STORED_KINDS: [(&str, usize); 10] = [
     ("engine/core/src/users/vote.rs", 1),
     ("engine/store/src/collection/operation.rs", 11),
     ("engine/store/src/records.rs", 9),
-    ("engine/wal/src/error.rs", 10),
+    ("engine/wal/src/error.rs", 3),
     ("engine/wal/src/item.rs", 11),
-    ("engine/wal/src/node_file.rs", 2),
+    ("engine/wal/src/node_file.rs", 1),
     ("engine/wal/src/segment.rs", 2),
 ];
 

@@ -89,17 +89,12 @@ impl WalBuffer {
     #[cold]
     pub fn log_change_with_rename(&mut self, state: &SlotState<'_>, records: &[u8]) {
         let SlotState { slot, position, table } = *state;
-        self.require_format_for(table);
         let Some(cursor) = self.checkpoint_cursor(slot) else {
-            if !self.is_unlogged(slot) {
-                self.require_transactions_format();
-            }
             return self.log_change(slot, position.last, records);
         };
         let Some(behind) = table.records_behind_cursor(&self.hasher, records, cursor) else {
             return self.log_change_as_checkpoint(state);
         };
-        self.require_transactions_format();
         if self.is_unlogged(slot) {
             return self.append_to_checkpoint(slot, cursor.below, &behind);
         }
@@ -156,7 +151,6 @@ impl WalBuffer {
     ) -> (Option<Cursor>, usize) {
         self.seal_if_full();
         let SlotState { slot, position, table } = *state;
-        self.require_format_for(table);
         let (before, records) = (self.open_block.bytes.len(), &mut self.chunk_scratch);
         let next = table.write_chunk(&self.hasher, from, CHUNK_BYTES_TARGET, records);
         if !records.is_empty() {

@@ -4,7 +4,6 @@
 use piccolo_schema::ids::Slot;
 
 use super::WalBuffer;
-use crate::error::DIFFS_FORMAT;
 use crate::item::WalItem;
 use crate::position::SlotPosition;
 
@@ -17,17 +16,10 @@ impl WalBuffer {
         self.restart_rewrite_checkpoint(slot);
     }
 
-    /// Makes the slot unlogged, so that it gets a checkpoint after its diff, as after a snapshot.
-    pub fn replace_diff_by_checkpoint(&mut self, slot: Slot, slot_bytes: usize) {
-        self.expect_snapshot(slot, slot_bytes);
-        self.mark_unlogged(slot);
-    }
-
     /// Logs a part of the slot's diff that is not the last, unless the slot is unlogged.
     pub fn log_diff_part(&mut self, slot: Slot, records: &[u8]) {
         let is_logged = !self.is_unlogged(slot);
         if let Some(parts) = self.open_diffs.get_mut(&slot).filter(|_| is_logged) {
-            self.open_block.format_min = self.open_block.format_min.max(DIFFS_FORMAT);
             WalItem::DiffPart { is_first: *parts == 0, records }
                 .write(slot, &mut self.open_block.bytes);
             *parts += 1;
@@ -36,7 +28,7 @@ impl WalBuffer {
     }
 
     /// Logs the last part of the slot's diff, unless the slot is unlogged. A diff of one part is
-    /// logged as a change, which needs no newer format.
+    /// logged as a change.
     pub fn end_diff(&mut self, slot: Slot, records: &[u8], position: SlotPosition) {
         let has_parts = self.open_diffs.remove(&slot).is_some_and(|parts| parts > 0);
         if self.is_unlogged(slot) {

@@ -10,7 +10,6 @@ use piccolo_schema::slot_message::Config;
 use piccolo_store::slot_set::SlotSet;
 
 use super::WalBuffer;
-use crate::error::VOTES_FORMAT;
 use crate::item::{WalItem, encode_config};
 
 /// The size of a slot's term and of a config of three voters in the WAL.
@@ -19,7 +18,7 @@ const SLOT_VOTE_BYTES: usize = 77;
 /// The terms and configs of a shard's slots.
 #[derive(Debug, Default)]
 pub(super) struct Votes {
-    /// They are written to the WAL. Until then, an earlier release can open the directory.
+    /// They are written to the WAL.
     are_stored: bool,
     /// See [`WalBuffer::log_incomplete_replicas`].
     are_incomplete: bool,
@@ -91,7 +90,6 @@ impl WalBuffer {
     pub fn store_votes(&mut self, slots: impl Iterator<Item = Slot>) {
         debug_assert!(self.has_all_changes() && !self.stores_votes());
         self.votes.are_stored = true;
-        self.open_block.format_min = VOTES_FORMAT;
         for slot in slots {
             self.seal_if_full();
             self.write_term(slot);

@@ -110,7 +110,7 @@ impl<D: Directory> SegmentChain<D> {
     }
 
     pub(super) fn set_locator(&mut self, locator: Locator) {
-        self.node_file.set_locator(locator);
+        self.node_file.locator = locator;
     }
 
     pub(super) fn stores_votes(&self) -> bool {
@@ -144,7 +144,8 @@ impl<D: Directory> SegmentChain<D> {
 
     /// Starts a segment after the last durable block and returns its number. It replaces an empty
     /// last segment, so that repeated disk failures do not accumulate files. Also closes the open
-    /// segment, writes the `node` file, and deletes segments that are not live.
+    /// segment, writes the `node` file, and deletes segments that are not live. So no block is
+    /// written before the directory has the current format.
     pub(super) fn begin_segment(&mut self) -> io::Result<u64> {
         self.close_segment();
         let number = self
@@ -208,14 +209,14 @@ impl<D: Directory> SegmentChain<D> {
     }
 
     /// Numbers and checksums blocks, and writes them to the open segment in one call, without an
-    /// fsync. First raises the format in the `node` file, if a block needs that. After an error,
-    /// the same blocks must be appended again, or the segment must be abandoned.
+    /// fsync. After an error, the same blocks must be appended again, or the segment must be
+    /// abandoned.
     pub(super) fn append<'a>(
         &mut self,
         blocks: impl Iterator<Item = &'a mut Block>,
     ) -> io::Result<()> {
         let open = self.open_segment.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let (mut bytes, mut format_min) = (Cow::<[u8]>::default(), 0);
+        let mut bytes = Cow::<[u8]>::default();
         let mut number = open.next_block_number;
         for block in blocks {
             let Block { item_bytes, shard, wall_time, .. } = *block;
@@ -228,28 +229,16 @@ impl<D: Directory> SegmentChain<D> {
             };
             header.pad_and_write_header(&mut block.bytes, open.checksum_seed);
             number += 1;
-            format_min = block.format_min.max(format_min);
             if bytes.is_empty() {
                 bytes = Cow::Borrowed(&block.bytes);
             } else {
                 bytes.to_mut().extend_from_slice(&block.bytes);
             }
         }
-        if self.node_file.format < format_min {
-            // The format is raised first, so that an older release refuses the directory instead of
-            // reporting damage. After a failure, starting the next segment writes the file again.
-            self.node_file.format = format_min;
-            self.node_file.write(&mut self.directory)?;
-        }
         self.directory.write(&open.name, open.bytes, &bytes)?;
         open.bytes += bytes.len() as u64;
         open.next_block_number = number;
         Ok(())
-    }
-
-    /// Whether the block can be appended without writing the `node` file.
-    pub(super) fn has_format_for(&self, block: &Block) -> bool {
-        block.format_min <= self.node_file.format
     }
 
     /// Writes this many zeros after the last block, unless earlier zeros are left. An fsync of

@@ -109,10 +109,7 @@ impl ChangeFeed {
         if let Some(disk) = &mut self.disk {
             let SlotChange { slot, version, delta } = *change;
             match delta {
-                Delta::Records(records) => {
-                    disk.wal.require_format_for(&local_slot.table);
-                    disk.wal.log_change(slot, version, records);
-                }
+                Delta::Records(records) => disk.wal.log_change(slot, version, records),
                 // The discarded entries stay in the WAL, as they do in the inactive replica.
                 Delta::Whole(..) if version == Version::ZERO => {
                     disk.wal.restart_checkpoint(slot);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use piccolo_command::function::stored as libraries;
 use piccolo_ring::group::{Effect, Group, Lane, LeaseGrants};
 use piccolo_schema::ids::{Era, NodeId, Slot, Version};
 use piccolo_schema::slot_message::{Body, SlotMessage};
@@ -14,7 +13,6 @@ use super::Replicas;
 use super::acknowledgement::acknowledgeable_version;
 use super::observer::Observer;
 use super::pending_checks::ReplicaEvent;
-use super::system_keys::require_format_for_tables;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::Requester;
@@ -372,10 +370,6 @@ impl<O: Observer> Replicas<O> {
                 .tables
                 .extend(disk.inactive_replicas.take(slot).map(|inactive| inactive.table));
             disk.on_follower_snapshot(slot, &staged, is_learner);
-            require_format_for_tables(&mut disk.wal, &staged, &context.hasher);
-            if slot == libraries::slot() && libraries::has_libraries(&staged, &context.hasher) {
-                disk.wal.require_libraries_format();
-            }
         }
         self.replace_table(context, slot_index, version, staged);
         self.on_entries_replaced(context, slot);

@@ -184,10 +184,6 @@ impl<O: Observer> Replicas<O> {
         if let Some(disk) = &mut self.feed.disk {
             let is_needed = || local_slot.group.as_ref().is_some_and(|it| needs_own_disk(env, it));
             disk.on_follower_change(slot, &local_slot.table, records, is_needed);
-            // A change with an intent, a decision or a library ends in the system database.
-            if local_slot.table.database() == Database::SYSTEM {
-                disk.require_format_for_system_records(slot, records);
-            }
         }
         if local_slot.table.database() == Database::SYSTEM {
             let change = SlotChange { slot, version, delta: Delta::Records(records) };

@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use piccolo_command::Command;
-use piccolo_command::function::stored as libraries;
 use piccolo_command::run::any_command;
 use piccolo_ring::group::{DiskMode, Lane};
 use piccolo_schema::ids::{NodeId, Slot};
@@ -31,7 +30,6 @@ use super::local_slot::LocalSlot;
 use super::observer::Observer;
 use super::partition::SlotPartition;
 use super::replica_fsyncs::ReplicaFsyncs;
-use super::system_keys::require_format_for_records;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::SlotWorkRequest;
@@ -191,24 +189,11 @@ impl WalState {
         end: Option<SlotPosition>,
     ) {
         self.on_follower_change(slot, table, &[], || false);
-        self.wal.require_format_for(table);
-        if records::has_rename(records) {
-            self.wal.require_transactions_format();
-        }
-        self.require_format_for_system_records(slot, records);
         match end {
             Some(position) => self.wal.end_diff(slot, records, position),
             None => self.wal.log_diff_part(slot, records),
         }
         self.update_needs_disk_check();
-    }
-
-    /// Upgrades the directory's format if the records have an intent, a decision or a library.
-    pub(super) fn require_format_for_system_records(&mut self, slot: Slot, records: &[u8]) {
-        require_format_for_records(&mut self.wal, records);
-        if slot == libraries::slot() && libraries::changes_libraries(records) {
-            self.wal.require_libraries_format();
-        }
     }
 
     /// Whether a follower's change is logged although the disk lags. A full disk takes changes that

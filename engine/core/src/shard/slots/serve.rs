@@ -19,7 +19,7 @@ use crate::shard::features::messaging::leader::RequestKey;
 use crate::shard::features::pubsub::leader::{
     ReplyTarget, charge_pattern_matching, publish_when_committed,
 };
-use crate::shard::features::scripts::leader::{lacks_lease_for, raise_format_if_storing_library};
+use crate::shard::features::scripts::leader::lacks_lease_for;
 use crate::shard::features::transactions::leader::key_counts::count_intents;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
@@ -355,9 +355,6 @@ impl Slots {
         }
         if kind == Kind::Internal && database == Database::SYSTEM {
             charge_pattern_matching(self, &env.context, slot_index, body.len());
-            if oom_error.is_none() {
-                raise_format_if_storing_library(self, slot, body);
-            }
         }
         if let Some(standing) = self.observers.standing.as_mut().filter(|_| kind == Kind::Internal)
         {

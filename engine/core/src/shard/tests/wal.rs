@@ -7,7 +7,6 @@ mod votes;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use piccolo_command::function::stored;
 use piccolo_gossip::Roster;
 use piccolo_ring::group::ANY_RING;
 use piccolo_schema::database::Database;
@@ -48,8 +47,6 @@ fn slot() -> Slot {
 
 struct Follower {
     shard: Shard,
-    /// The slot that receives the messages.
-    slot: Slot,
     disk: Disk,
     writer: Writer<Disk>,
     /// Blocks queued for the writer, which takes `bytes_per_tick` of them.
@@ -76,7 +73,6 @@ impl Follower {
         writer.push_roster(1, Roster { cluster: CLUSTER, members: Vec::new() });
         let mut follower = Self {
             shard,
-            slot: slot(),
             disk,
             writer,
             queue: VecDeque::new(),
@@ -92,7 +88,7 @@ impl Follower {
     }
 
     fn deliver(&mut self, body: Body) {
-        let message = &mut SlotMessage { slot: self.slot, era: Era::FIRST, term: TERM, body };
+        let message = &mut SlotMessage { slot: slot(), era: Era::FIRST, term: TERM, body };
         self.shard.slots.receive_message(&mut self.shard.env, LEADER, message, DiskInfo::None);
     }
 
@@ -157,16 +153,6 @@ impl Follower {
 
     fn is_checkpointing(&self) -> bool {
         self.shard.slots.feed.disk.as_ref().unwrap().wal.checkpoint_cursor(slot()).is_some()
-    }
-
-    /// The format version in each copy of the file `node`.
-    fn formats(&mut self) -> [u8; 2] {
-        ["node", "node.copy"].map(|name| {
-            let mut format = [0];
-            self.disk.open(name).unwrap();
-            self.disk.read(name, b"PICONODE".len() as u64, &mut format).unwrap();
-            format[0]
-        })
     }
 
     /// Runs the WAL work of a few turns, and the disk's work of one tick.
@@ -387,36 +373,15 @@ fn the_writes_of_an_only_voter_wait_for_the_checkpoint_of_its_snapshot() {
 }
 
 #[test]
-fn the_format_rises_with_the_first_rename_which_logs_no_value() {
+fn a_rename_logs_no_value() {
     let mut follower = Follower::new(SyncPolicy::EverySecond);
     follower.install(KEYS);
     follower.settle();
-    let (before, logged) = (follower.formats(), follower.writer.stats.change_bytes);
+    let logged = follower.writer.stats.change_bytes;
     follower.rename(5);
     follower.settle();
-    assert_eq!((before, follower.formats()), ([3; 2], [4; 2]));
     assert!(follower.writer.stats.change_bytes - logged < 200);
     assert_eq!((follower.checkpoints(), follower.on_disk()), (1, follower.in_memory()));
-}
-
-#[test]
-fn the_format_rises_with_a_library_in_a_change_or_a_snapshot() {
-    for receive in [Follower::apply_records, Follower::install_records] {
-        let mut follower = Follower::new(SyncPolicy::EverySecond);
-        follower.slot = stored::slot();
-        follower.install(0);
-        for (keys, format) in [(["a", "b"], 3), (["library:l", "libraries"], 5)] {
-            follower.change(0, 0);
-            let mut records = Vec::new();
-            for key in keys {
-                Record::Put(Entry::new(key.as_bytes(), b"", follower.last))
-                    .write_in(Database::SYSTEM, &mut records);
-            }
-            receive(&mut follower, records);
-            follower.settle();
-            assert_eq!(follower.formats(), [format; 2]);
-        }
-    }
 }
 
 #[test]

@@ -109,18 +109,6 @@ impl LibraryLeases {
     }
 }
 
-/// Upgrades the data directory's format if this internal command stores a library.
-#[inline(never)]
-pub(crate) fn raise_format_if_storing_library(replicas: &mut Replicas, slot: Slot, body: &[u8]) {
-    let stores_library = |it: &Command| it.name == "library.store";
-    if let Some(disk) = &mut replicas.feed.disk
-        && slot == stored::slot()
-        && any_command(Kind::Internal.into(), body, stores_library)
-    {
-        disk.wal.require_libraries_format();
-    }
-}
-
 /// Whether a request that was just executed calls a function, and found no lease.
 #[cold]
 pub(crate) fn lacks_lease_for(scripts: &ScriptingState, work: &SlotWorkRequest<'_>) -> bool {

@@ -356,7 +356,6 @@ impl Participant<'_> {
         (holder.decision_slot, holder.active_at) = (Some(decision_slot), now);
         holder.writes.release_savepoints();
         let intent = stored::encode_intent(decision_slot, &holder.writes.records);
-        stored::require_format_for_intent(self.replicas, &intent);
         // `Commit` follows this step, so it cannot run in an earlier era than the route's.
         let era = self.env.context.is_cache().then(|| self.replicas.routes.get(decision_slot).era);
         self.mutate(|keyspace| {
@@ -380,7 +379,6 @@ impl Participant<'_> {
             self.apply_writes(holder, mark);
             return Durability::Committed;
         }
-        self.replicas.feed.disk.iter_mut().for_each(|disk| disk.wal.require_transactions_format());
         let is_staged = holder.is_staged();
         self.apply_writes(holder, |keyspace| {
             if is_staged {

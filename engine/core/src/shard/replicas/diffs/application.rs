@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use piccolo_schema::comparison::ChecksumCursor;
-use piccolo_schema::features::COMPARISONS;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, DiskInfo, Records, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -174,10 +173,6 @@ impl<O: Observer> Replicas<O> {
         let local_slot = &mut self.local_slots[slot_index];
         let end = local_slot.position().filter(|_| is_last);
         if let Some(disk) = &mut self.feed.disk {
-            if !is_last && !env.context.members.supports(COMPARISONS) {
-                // Several parts need a format that would prevent a rollback of the upgrade.
-                disk.wal.replace_diff_by_checkpoint(slot, local_slot.table.uncompressed_bytes());
-            }
             disk.log_diff(slot, &local_slot.table, &records, end);
         }
         if is_last {

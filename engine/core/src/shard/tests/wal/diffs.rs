@@ -55,15 +55,15 @@ fn digest_after(chunks: usize) -> u64 {
 }
 
 #[test]
-fn a_diff_is_logged_without_a_checkpoint_and_needs_format_6_only_with_several_parts() {
-    for (chunks, format) in [(0, 3), (1, 3), (3, 6)] {
+fn a_diff_is_logged_without_a_checkpoint() {
+    for chunks in [0, 1, 3] {
         let mut follower = Follower::with_large_slot();
         follower.open_diff(chunks);
         follower.close_diff();
         while follower.continue_diff() {}
         follower.settle();
         assert_eq!([follower.in_memory(), follower.on_disk()], [digest_after(chunks); 2]);
-        assert_eq!((follower.checkpoints(), follower.formats()), (1, [format; 2]));
+        assert_eq!(follower.checkpoints(), 1);
     }
 }
 

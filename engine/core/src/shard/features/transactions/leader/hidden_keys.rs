@@ -4,7 +4,6 @@
 //! only rename that key. The numbered rules are those of `docs/internals/large-values.md`.
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::RELEASE_0_6;
 use piccolo_schema::ids::Version;
 use piccolo_schema::shard_message::ValuePage;
 use piccolo_store::KeyHasher;
@@ -90,9 +89,6 @@ impl Participant<'_> {
             return Err(NO_ROOM_ERROR);
         }
         Path::HiddenKey.count();
-        if let Some(disk) = &mut self.replicas.feed.disk {
-            disk.wal.require_format_for_features(RELEASE_0_6);
-        }
         let name = name_for(&self.env.context.hasher, id, page);
         let locks = self.locks();
         if let Some(holder) = locks.holder(id) {

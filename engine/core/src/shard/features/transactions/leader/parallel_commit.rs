@@ -116,10 +116,6 @@ impl Participant<'_> {
         (holder.decision_slot, holder.intent_version) = (Some(decision_slot), version);
         holder.staged_slots = other_slots.to_vec();
         let intent = stored::encode_intent(decision_slot, &holder.writes.records);
-        stored::require_format_for_intent(self.replicas, &intent);
-        if decides && let Some(disk) = &mut self.replicas.feed.disk {
-            disk.wal.require_staging_format();
-        }
         if bytes == 0 {
             // Rule 3: without this intent, recovery could commit a write whose input a power cut
             // has lost.

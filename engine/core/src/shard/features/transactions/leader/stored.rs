@@ -29,8 +29,7 @@ use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::system_keys::{
-    DECISION_PREFIX, INTENT_PREFIX, STAGED_PREFIX, features_of_intent, for_each_system_entry,
-    is_transaction_key,
+    DECISION_PREFIX, INTENT_PREFIX, STAGED_PREFIX, for_each_system_entry, is_transaction_key,
 };
 
 /// Small in unit tests, so that all their intents have several chunks.
@@ -41,13 +40,6 @@ const ERA_PREFIX: &[u8] = b"era:";
 /// The stored form of prepared writes: the slot that decides the commit, then the records.
 pub(super) fn encode_intent(decision_slot: Slot, records: &[u8]) -> Vec<u8> {
     [&decision_slot.number().to_le_bytes(), records].concat()
-}
-
-/// Upgrades the directory's format, before an encoded intent is logged.
-pub(super) fn require_format_for_intent(replicas: &mut Replicas, intent: &[u8]) {
-    let Some(disk) = &mut replicas.feed.disk else { return };
-    disk.wal.require_transactions_format();
-    disk.wal.require_format_for_features(features_of_intent(intent));
 }
 
 pub(super) fn put_intent(keyspace: &mut Keyspace<'_>, id: AttemptId, intent: &[u8]) {
