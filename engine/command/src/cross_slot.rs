@@ -13,7 +13,6 @@ use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::OwnedCollection;
 use piccolo_store::keyspace::settings::CommandSettings;
 use piccolo_store::keyspace::{Changes, EventClasses, KeyEvent, Keyspace, Lookups, SizeLimits};
-use piccolo_store::records::{self, Record};
 use piccolo_store::{KeyHasher, Tables};
 
 use crate::bad_argument::BadArgument;
@@ -187,7 +186,7 @@ impl Copies {
     /// Adds a key with a collection.
     pub fn insert_collection(&mut self, key: &[u8], collection: OwnedCollection) {
         let mut keyspace = self.keyspace();
-        _ = keyspace.store(keyspace.key(key), collection);
+        keyspace.store(keyspace.key(key), collection);
     }
 
     /// Removes a key's collection; `None` if it has none.
@@ -223,11 +222,8 @@ pub(crate) fn get_values(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &m
         let entry = keyspace.inspect(key_at(args, keyspace, index))?;
         entry.collection_type().filter(|it| it.is_module_type())
     });
-    if let Some(kind) = module_type {
-        return match keyspace.check_type_allowed(kind) {
-            Ok(()) => reply.null(),
-            Err(error) => BadArgument::from(error).write(reply),
-        };
+    if module_type.is_some() {
+        return reply.null();
     }
     let mut budget = TransferSize::MAX;
     let dump = |index| {
@@ -246,12 +242,6 @@ pub(crate) fn get_values(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &m
 /// `VALUE.PUT key dump event`: replaces the key's value, and reports the event of that name.
 /// Without a name it reports nothing, and is a change even if the key stays absent.
 pub(crate) fn put_value(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    // A RESTORE that ran on copies has not checked this.
-    if let Ok(Some((Record::Alter(value), _))) = records::read(args.get(2))
-        && let Err(error) = keyspace.check_type_allowed(value.kind)
-    {
-        return BadArgument::from(error).write(reply);
-    }
     let key = key_at(args, keyspace, 1);
     let restore = |keyspace: &mut Keyspace<'_>| keyspace.restore(key, args.get(2));
     let stored = match args.get(3) {

@@ -470,7 +470,6 @@ impl Shard {
         eviction.evict_for_full_peers(&env.context, local_slots, &before);
         env.peers.sync_with_members(&mut env.context);
         slots.rebind_new_instances(env, &before);
-        slots.update_rename_support(&env.context);
         slots.marker_writer.on_members_changed(&env.context);
         slots.update_safeguards(&env.context);
         if slots.read_permits.are_in_use() {

@@ -86,9 +86,7 @@ fn apply_collection_edit(
         .selected
         .take_collection_to_edit(hash, key)
         .unwrap_or_else(|| OwnedCollection::of_type(kind));
-    let mut editor = Editor::new(&mut collection, &hasher, None);
-    let read = editor.replay(operations);
-    tables.note_features(editor.used_features());
+    let read = Editor::new(&mut collection, &hasher, None).replay(operations);
     tables.put_collection(hash, key, collection, expires, version);
     read.ok_or(records::NotARecord)
 }

@@ -45,7 +45,7 @@ pub(super) use large::LargeCollection;
 pub use lazy_free::free_dropped_pages;
 pub use list_index::ListIndex;
 pub use operation::{Operation, RangeRemoval, STREAM_ENTRY_TAG};
-pub(super) use operation::{edits_stream_but_no_entry, has_patch_or_range, sets_field_expiry};
+pub(super) use operation::{edits_stream_but_no_entry, has_patch_or_range};
 pub use owned::OwnedCollection;
 pub(super) use owned::SmallOrLarge;
 pub use patch::{ElementPatch, PatchTarget};

@@ -15,7 +15,6 @@ mod undo;
 mod watch;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::COLLECTIONS;
 use piccolo_schema::ids::Version;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
@@ -54,7 +53,6 @@ pub struct Keyspace<'a> {
     tables: &'a mut Tables,
     hasher: KeyHasher,
     settings: &'a CommandSettings,
-    locator: &'a Locator,
     now: UnixMillis,
     /// The version that every write of this execution gets.
     version: Version,
@@ -73,13 +71,9 @@ pub struct Keyspace<'a> {
     paused_lookups: Option<&'a mut Lookups>,
     hot_keys: Option<&'a HotKeys>,
     size_limits: SizeLimits,
-    /// Replaces those of `settings`.
-    bloom_defaults: Option<&'a BloomDefaults>,
     /// The eviction policy. While the undo log records, this is a use-counting policy;
     /// [`Self::policy`] has the real one.
     policy: Policy,
-    /// The feature bits that some member lacks.
-    lacking_features: u64,
     /// Has the command's input buffer, so that long values are shared with it and not copied.
     lender: Option<&'a Lender>,
     /// The undo log. Nearly always `None`.
@@ -114,7 +108,6 @@ impl<'a> Keyspace<'a> {
             tables,
             hasher,
             settings: &settings::DEFAULTS,
-            locator: Locator::plain(),
             now,
             version,
             changes,
@@ -125,9 +118,7 @@ impl<'a> Keyspace<'a> {
             paused_lookups: None,
             hot_keys: None,
             size_limits: SizeLimits::new(VALUE_BYTES_MAX, 0),
-            bloom_defaults: None,
             policy: Policy::Refuse,
-            lacking_features: 0,
             lender: None,
             undo: None,
         }
@@ -138,26 +129,12 @@ impl<'a> Keyspace<'a> {
     #[must_use]
     #[inline]
     pub fn with_value_bytes_max(self, value_bytes_max: usize) -> Self {
-        self.with_size_limits(SizeLimits::new(value_bytes_max, 0))
-    }
-
-    /// As [`Self::with_value_bytes_max`], and also sets [`Self::free_bytes`].
-    #[must_use]
-    #[inline]
-    pub fn with_size_limits(self, size_limits: SizeLimits) -> Self {
-        Self { size_limits, ..self }
-    }
-
-    /// Replaces [`BloomDefaults::STANDARD`].
-    #[must_use]
-    #[inline]
-    pub fn with_bloom_defaults(self, bloom_defaults: &'a BloomDefaults) -> Self {
-        Self { bloom_defaults: Some(bloom_defaults), ..self }
+        Self { size_limits: SizeLimits::new(value_bytes_max, 0), ..self }
     }
 
     /// The settings for new Bloom filters.
     pub fn bloom_defaults(&self) -> BloomDefaults {
-        *self.bloom_defaults.unwrap_or(&self.settings().bloom_defaults)
+        self.settings.bloom_defaults
     }
 
     /// The settings with which it was opened.
@@ -166,17 +143,10 @@ impl<'a> Keyspace<'a> {
         self.settings
     }
 
-    /// Sets the cluster's locator. The default is the plain one.
-    #[must_use]
-    #[inline]
-    pub fn with_locator(self, locator: &'a Locator) -> Self {
-        Self { locator, ..self }
-    }
-
     /// The cluster's locator, by which a command checks that a key is in this slot.
     #[inline]
     pub fn locator(&self) -> &'a Locator {
-        self.locator
+        &self.settings.locator
     }
 
     /// Sets the eviction policy. Uses of entries are counted if it is LRU or LFU.
@@ -184,27 +154,6 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub fn with_policy(self, policy: Policy) -> Self {
         Self { policy, ..self }
-    }
-
-    /// Sets whether collections may be created. The default is true.
-    #[must_use]
-    #[inline]
-    pub fn with_collections(self, allows_collections: bool) -> Self {
-        let others = self.lacking_features & !COLLECTIONS;
-        self.with_lacking_features(if allows_collections { others } else { others | COLLECTIONS })
-    }
-
-    /// Sets the [feature bits](piccolo_schema::features) that some member lacks. The default is 0.
-    #[must_use]
-    #[inline]
-    pub fn with_lacking_features(self, lacking_features: u64) -> Self {
-        Self { lacking_features, ..self }
-    }
-
-    /// The feature bits that some member lacks. That member cannot replicate what needs them.
-    #[inline]
-    pub fn lacking_features(&self) -> u64 {
-        self.lacking_features
     }
 
     /// Shares long values with the command's buffer instead of copying them.

@@ -17,13 +17,12 @@
 //! number.
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_schema::time::UnixMillis;
 
 use super::Entry;
-use super::collection::{CollectionType, has_patch_or_range, sets_field_expiry};
+use super::collection::{CollectionType, has_patch_or_range};
 
 const PUT_TAG: u8 = 1;
 const DELETE_TAG: u8 = 2;
@@ -100,27 +99,10 @@ pub struct Rename<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Whether release 0.4.0 cannot read it: it is of a module type, or has a
+    /// Whether it has an [`ElementPatch`](crate::collection::ElementPatch) or a
     /// [`RangeRemoval`](crate::collection::RangeRemoval).
-    pub fn needs_release_0_5(&self) -> bool {
-        let Self::Alter(Alter { kind, operations, .. }) = *self else { return false };
-        kind.is_module_type()
-            || matches!(kind, CollectionType::Stream | CollectionType::SortedSet)
-                && has_patch_or_range(kind, operations)
-    }
-
-    /// The feature bits of the releases after 0.4.0 that a reader needs.
-    pub fn required_features(&self) -> u64 {
-        match *self {
-            Self::Alter(Alter { kind, operations, .. })
-                if (kind.is_module_type() || kind == CollectionType::SortedSet)
-                    && has_patch_or_range(kind, operations) =>
-            {
-                RELEASE_0_5 | RELEASE_0_6
-            }
-            _ if self.needs_release_0_5() => RELEASE_0_5,
-            _ => 0,
-        }
+    pub fn has_patch_or_range(&self) -> bool {
+        matches!(self, Self::Alter(it) if has_patch_or_range(it.kind, it.operations))
     }
 
     /// Whether it edits a [module type](CollectionType::is_module_type).
@@ -278,27 +260,6 @@ pub fn has_rename(mut records: &[u8]) -> bool {
 pub fn has_rename_of_hidden_key(mut records: &[u8]) -> bool {
     std::iter::from_fn(|| take_next(&mut records).ok()?)
         .any(|it| matches!(it, (Database::SYSTEM, Record::Rename(_))))
-}
-
-/// Whether any of the records that can be read sets or removes the expiry time of a hash field.
-pub fn has_field_expiry(mut records: &[u8]) -> bool {
-    std::iter::from_fn(|| take_next(&mut records).ok()?).any(|(_, record)| match record {
-        Record::Alter(Alter { kind: CollectionType::Hash, operations, .. }) => {
-            sets_field_expiry(operations)
-        }
-        _ => false,
-    })
-}
-
-/// Whether any of the records that can be read [needs 0.5.0](Record::needs_release_0_5).
-pub fn need_release_0_5(mut records: &[u8]) -> bool {
-    std::iter::from_fn(|| take_next(&mut records).ok()?).any(|(_, it)| it.needs_release_0_5())
-}
-
-/// The [required features](Record::required_features) of all records that can be read.
-pub fn required_features(mut records: &[u8]) -> u64 {
-    std::iter::from_fn(|| take_next(&mut records).ok()?)
-        .fold(0, |all, (_, record)| all | record.required_features())
 }
 
 /// The key of the first record, for prefetching.

@@ -27,7 +27,7 @@ pub(crate) fn fill(keyspace: &mut Keyspace<'_>, key: Key<'_>, kind: Option<Colle
     match kind {
         Some(kind) => {
             let (new, ()) = keyspace.build_of_type(kind, |it| (0..30).for_each(|n| add(it, n)));
-            keyspace.store(key, new).unwrap();
+            keyspace.store(key, new);
         }
         None => keyspace.put_meta(key, &vec![7; LONG_VALUE_BYTES_MIN], b"text/plain", None),
     }
@@ -38,8 +38,6 @@ pub(crate) struct Group {
     pub(crate) leader: Tables,
     pub(crate) follower: Tables,
     pub(crate) version: Version,
-    pub(crate) avoids_renames: bool,
-    pub(crate) allows_release_0_6: bool,
 }
 
 impl Group {
@@ -50,8 +48,6 @@ impl Group {
     ) -> Changes {
         self.version = self.version.next();
         let mut changes = Changes::default();
-        changes.avoids_renames = self.avoids_renames;
-        changes.allows_release_0_6 = self.allows_release_0_6;
         let (tables, now) = (&mut self.leader, UnixMillis(0));
         run(&mut Keyspace::new(tables, hasher, now, self.version, Some(&mut changes)));
         assert_eq!(receive(&mut self.follower, hasher, &changes.records), changes.has_rename);

@@ -68,8 +68,6 @@ struct RareState {
     expiry_sweep: Option<Sweep>,
     /// How much longer the records of its streams are than their pages.
     bytes_saved_by_compression: usize,
-    /// What a second copy of its long members and expiring fields would add.
-    bytes_saved_by_references: usize,
 }
 
 impl RareState {
@@ -83,11 +81,6 @@ impl RareState {
 
     fn uncount_collection(&mut self, large: &LargeCollection) {
         self.bytes_saved_by_compression -= large.bytes_saved_by_compression();
-        self.bytes_saved_by_references -= large.bytes_saved_by_references();
-    }
-
-    fn saved_bytes(&self) -> usize {
-        self.bytes_saved_by_compression + self.bytes_saved_by_references
     }
 }
 
@@ -138,11 +131,6 @@ impl SlotTable {
     #[inline]
     fn is_sweeping(&self) -> bool {
         self.rare.as_ref().is_some_and(|it| it.expiry_sweep.is_some())
-    }
-
-    /// How much more memory it takes in 0.4.0, which compresses no stream and stores names twice.
-    pub fn saved_bytes(&self) -> usize {
-        self.rare.as_deref().map_or(0, RareState::saved_bytes)
     }
 
     /// How much longer the records of its streams are than their memory.
@@ -374,6 +362,7 @@ impl SlotTable {
         }
     }
 
+    /// Sets the [use count](Self::use_count) of the entry under `key`, if there is one.
     pub fn set_use_count(&mut self, hash: u64, key: &[u8], count: u8) {
         if let Ok(handle) = self.parts.part_mut(hash).find(hash, key) {
             handle.set_use_count(count.min(USES_MAX));

@@ -7,24 +7,16 @@ mod listing;
 mod renames;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
-use super::collection::{
-    Collection, CollectionError, CollectionType, OwnedCollection, kind_from_first_byte,
-};
+use super::collection::{Collection, CollectionError, OwnedCollection};
 use super::keyspace::Key;
 use super::watches::Watches;
-use super::{Entry, KeyHasher, SlotTable};
+use super::{Entry, SlotTable};
 pub use checksum::Checksum;
 pub(crate) use chunks::collection_of;
 pub use listing::Listing;
-
-const FIELD_EXPIRY_BIT: u8 = 1;
-const RANGE_REMOVAL_BIT: u8 = 2;
-const MODULE_TYPE_BIT: u8 = 4;
-const RELEASE_0_6_BIT: u8 = 8;
 
 /// The tables of one slot. The table of the *selected* database is stored inline, not behind a
 /// pointer, so that a workload on one database pays nothing for the others.
@@ -36,10 +28,6 @@ pub struct Tables {
     unselected_databases: Option<Box<Vec<(Database, SlotTable)>>>,
     /// The selected database, whose table is `selected`.
     database: Database,
-    /// Set when a collection is stored, and not cleared when it is deleted.
-    had_collections: bool,
-    /// A bit for each kind of operation that it has had, and that needs a newer disk format.
-    newer_operations: u8,
     /// The table of the selected database.
     pub selected: SlotTable,
     /// The WATCH records of this slot's absent keys and streams.
@@ -189,25 +177,7 @@ impl Tables {
         expires: Option<UnixMillis>,
         version: Version,
     ) {
-        self.had_collections = true;
-        if kind_from_first_byte(collection.0.first_value_byte())
-            .is_some_and(CollectionType::is_module_type)
-        {
-            self.newer_operations |= MODULE_TYPE_BIT;
-        }
         self.selected.put_collection(hash, key, collection, expires, version);
-        self.note_field_expiry(self.selected.hashes_with_field_ttl() > 0);
-    }
-
-    pub(crate) fn note_field_expiry(&mut self, had_one: bool) {
-        self.newer_operations |= if had_one { FIELD_EXPIRY_BIT } else { 0 };
-    }
-
-    /// Notes the features that the operations of an edit need.
-    #[inline]
-    pub(crate) fn note_features(&mut self, features: u64) {
-        self.newer_operations |= if features & RELEASE_0_5 == 0 { 0 } else { RANGE_REMOVAL_BIT };
-        self.newer_operations |= if features & RELEASE_0_6 == 0 { 0 } else { RELEASE_0_6_BIT };
     }
 
     /// Copies an entry, expired or not, and selects its database on both sides. A long string or a
@@ -222,50 +192,5 @@ impl Tables {
             copies.put_collection(hash, key, collection, expires, version);
         }
         copies.selected.set_use_count(hash, key, table.use_count(hash, key).unwrap_or(0));
-    }
-
-    /// Whether it [had a field expiry](Self::had_field_expiry), or
-    /// [requires features](Self::required_features).
-    #[inline]
-    pub fn has_newer_operations(&self) -> bool {
-        self.newer_operations != 0
-    }
-
-    /// Whether a hash field has ever had an expiry time, so that the slot's records may have one.
-    #[inline]
-    pub fn had_field_expiry(&self) -> bool {
-        self.newer_operations & FIELD_EXPIRY_BIT != 0
-    }
-
-    /// Whether the slot's records may [need 0.5.0](crate::records::Record::needs_release_0_5).
-    #[inline]
-    pub fn may_need_release_0_5(&self) -> bool {
-        self.newer_operations & (RANGE_REMOVAL_BIT | MODULE_TYPE_BIT) != 0
-    }
-
-    /// The features that the slot's records may [need](crate::records::Record::required_features).
-    #[inline]
-    pub fn required_features(&self) -> u64 {
-        if self.newer_operations & RELEASE_0_6_BIT != 0 {
-            RELEASE_0_5 | RELEASE_0_6
-        } else if self.may_need_release_0_5() {
-            RELEASE_0_5
-        } else {
-            0
-        }
-    }
-
-    /// As [`Self::has_collections`], for JSON documents and Bloom filters.
-    pub fn has_module_types(&self, hasher: &KeyHasher) -> bool {
-        let is_one =
-            |it: Entry<'_>| it.collection_type().is_some_and(CollectionType::is_module_type);
-        self.newer_operations & MODULE_TYPE_BIT != 0
-            && self.iter().any(|(_, table)| table.any_entry(hasher, is_one))
-    }
-
-    /// Whether any key holds a collection. May scan all entries if the slot has ever held one.
-    pub fn has_collections(&self, hasher: &KeyHasher) -> bool {
-        self.had_collections
-            && self.iter().any(|(_, table)| table.any_entry(hasher, |entry| entry.is_collection))
     }
 }

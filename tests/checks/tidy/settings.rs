@@ -3,8 +3,6 @@
 use crate::sources::{has_word, non_test_lines, product_files, report, root};
 
 const TABLE: &str = "engine/admin-api/src/settings/table.rs";
-/// Its released constants list the settings of release 0.4.0.
-const BACKUP_MESSAGES: &str = "engine/wal/src/cluster_backup/message.rs";
 
 #[test]
 fn only_the_table_names_a_setting_that_has_a_field_in_the_shard() {
@@ -17,7 +15,6 @@ fn only_the_table_names_a_setting_that_has_a_field_in_the_shard() {
     // CLIENT PIPELINE-ORDER is a command, and "timeout" also labels failed TLS handshakes.
     let except = [
         TABLE,
-        BACKUP_MESSAGES,
         "engine/command/",
         // The directives of redis.conf, some of which have the name of a setting.
         "engine/core/src/directives/",
@@ -26,8 +23,6 @@ fn only_the_table_names_a_setting_that_has_a_field_in_the_shard() {
         "engine/core/src/shard/server_commands/client.rs",
     ];
     forbid("engine/", &except, &names, "derive it from a column of the table");
-    let lists = ["RESTORED_SETTINGS", "REPORTED_SETTINGS"];
-    forbid("engine/", &[BACKUP_MESSAGES], &lists, "ask the table");
 }
 
 #[test]

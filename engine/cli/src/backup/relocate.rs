@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::io;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::MODULE_TYPES;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
@@ -66,9 +65,7 @@ impl<'a> Relocated<'a> {
                     counter.add(database, record);
                 }
                 original_has_module_types |= record.has_module_type();
-                // The target may be too old for a range removal or a patch.
-                let of_type = if record.has_module_type() { MODULE_TYPES } else { 0 };
-                must_rewrite |= moves || record.required_features() != of_type;
+                must_rewrite |= moves;
             })?;
             if !replaced.contains(slot) {
                 counts += counter.counts;

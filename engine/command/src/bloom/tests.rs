@@ -218,7 +218,6 @@ fn a_write_replicates_only_changed_blocks_and_each_once() {
 fn an_item_replicates_a_few_bytes_for_each_bit_in_a_filter_of_any_size() {
     for capacity in [3000, 1_000_000, 1_000_000_000] {
         let mut slot = slot();
-        slot.changes.allows_release_0_6 = true;
         slot.run(&format!("BF.RESERVE f 0.01 {capacity}"));
         with_items(&mut slot, "BF.MADD f", 900);
         slot.changes.clear();

@@ -160,11 +160,14 @@ pub(super) fn store_result(
     reply.integer(result.read().len() as i64);
     keyspace.set_reading(false);
     let key = keyspace.key(destination);
-    let store = |keyspace: &mut Keyspace<'_>| keyspace.overwrite_collection(key, result);
-    Ok(match command.map(events::store_event) {
+    let store = |keyspace: &mut Keyspace<'_>| {
+        keyspace.overwrite_collection(key, result);
+        Ok(())
+    };
+    match command.map(events::store_event) {
         Some(event) => events::store_and_notify(keyspace, key, event, store),
         None => store(keyspace),
-    }?)
+    }
 }
 
 /// An input of a set operation: a set or sorted set in this slot, or fetched from another slot.

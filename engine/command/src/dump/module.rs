@@ -43,7 +43,6 @@ pub(super) fn build(
     value: &DocumentOrFilter,
     keyspace: &Keyspace<'_>,
 ) -> Result<OwnedCollection, BadArgument> {
-    keyspace.check_type_allowed(value.collection_type())?;
     Ok(match value {
         DocumentOrFilter::Document(text) => stored::build(keyspace, text)?,
         DocumentOrFilter::Filter(header, bitmap) => {

@@ -4,7 +4,6 @@
 use piccolo_schema::ids::ClusterId;
 use piccolo_store::apply::apply;
 use piccolo_store::collection::testing::{steps_of, use_real_pages};
-use piccolo_store::records::need_release_0_5;
 use piccolo_store::{KeyHasher, Tables};
 
 use super::fixture::{Slot, slot};
@@ -64,7 +63,7 @@ fn adjacent_elements_are_removed_page_by_page_on_leader_and_follower() {
 }
 
 #[test]
-fn a_removed_range_is_logged_as_such_only_if_every_member_can_read_that() {
+fn a_removed_range_is_logged_as_such() {
     let hasher = KeyHasher::new(ClusterId(7));
     for line in [
         "XTRIM s MAXLEN 10",
@@ -75,23 +74,15 @@ fn a_removed_range_is_logged_as_such_only_if_every_member_can_read_that() {
         "XGROUP DELCONSUMER s g c",
         "XGROUP DESTROY s g",
     ] {
-        for is_allowed in [false, true] {
-            let (mut leader, mut follower) = (stream(300), Tables::new());
-            leader.run("XREADGROUP GROUP g c COUNT 150 STREAMS s >");
-            leader.run("XREADGROUP GROUP g c NOACK STREAMS s >");
-            let before = leader.changes.records.len();
-            leader.changes.allows_range_removals = is_allowed;
-            leader.run(line);
-            let records = leader.changes.records;
-            assert_eq!(records.len() - before < 200, is_allowed, "{line}");
-            assert_eq!(need_release_0_5(&records), is_allowed, "{line}");
-            apply(&mut follower, hasher, &records.into(), &mut vec![]).unwrap();
-            assert_eq!(follower.digest(&hasher), leader.table.digest(&hasher), "{line}");
-            assert_eq!(
-                [follower, leader.table].map(|it| it.may_need_release_0_5()),
-                [is_allowed; 2]
-            );
-        }
+        let (mut leader, mut follower) = (stream(300), Tables::new());
+        leader.run("XREADGROUP GROUP g c COUNT 150 STREAMS s >");
+        leader.run("XREADGROUP GROUP g c NOACK STREAMS s >");
+        let before = leader.changes.records.len();
+        leader.run(line);
+        let records = leader.changes.records;
+        assert!(records.len() - before < 200, "{line}");
+        apply(&mut follower, hasher, &records.into(), &mut vec![]).unwrap();
+        assert_eq!(follower.digest(&hasher), leader.table.digest(&hasher), "{line}");
     }
 }
 
@@ -187,26 +178,6 @@ fn the_uncompressed_size_of_a_slot_follows_its_checkpoint() {
         assert!(slot.table.uncompressed_bytes().abs_diff(records.len()) < 1500, "{line}");
     }
     assert_eq!(slot.table.bytes_saved_by_compression(), 0);
-}
-
-#[test]
-fn a_slot_knows_what_second_copies_of_long_names_would_take() {
-    let mut slot = slot_with_real_pages();
-    for number in 0..200 {
-        slot.run(&format!("ZADD z {number} {number:0108}"));
-        slot.run(&format!("HSETEX {{z}}h EX 99 FIELDS 1 {number:0108} v"));
-    }
-    for (line, names) in [
-        ("EXPIRE z 99", 400),
-        ("DEL {z}h", 200),
-        ("COPY z {z}2", 400),
-        ("ZREMRANGEBYRANK z 0 49", 350),
-        ("RENAME z {z}2", 150),
-        ("SET {z}2 1", 0),
-    ] {
-        assert!(!slot.run(line).starts_with('-'), "{line}");
-        assert_eq!(slot.table.selected.saved_bytes(), 100 * names, "{line}");
-    }
 }
 
 #[test]

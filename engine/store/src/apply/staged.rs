@@ -46,8 +46,6 @@ struct StagedEdit {
     record_offset: usize,
     /// The replayed bytes of that record's operations.
     replayed_bytes: usize,
-    had_field_expiry: bool,
-    used_features: u64,
 }
 
 impl StagedChange {
@@ -82,8 +80,6 @@ impl StagedChange {
                 range,
                 collection,
                 replayed_bytes: 0,
-                had_field_expiry: false,
-                used_features: 0,
             });
         }
         self.current.is_some() || !self.waiting.is_empty()
@@ -112,8 +108,6 @@ impl StagedChange {
             let hash = hasher.hash(key);
             tables.select(database).take_collection(hash, key);
             tables.put_collection(hash, key, edit.collection, expires, version);
-            tables.note_field_expiry(edit.had_field_expiry);
-            tables.note_features(edit.used_features);
             offset = edit.range.end;
         }
         Ok(apply_copy(tables, &self.records[offset..])? || has_rename)
@@ -158,13 +152,10 @@ impl StagedEdit {
             let (_, Alter { kind, operations, .. }) = take_alter(&mut later)?;
             let rest = &operations[self.replayed_bytes..];
             let (count, bytes) = measure_operations(kind, rest, budget)?;
-            let mut editor = Editor::new(&mut self.collection, &hasher, None);
-            editor.replay(&rest[..bytes])?;
-            self.used_features |= editor.used_features();
+            Editor::new(&mut self.collection, &hasher, None).replay(&rest[..bytes])?;
             budget -= count.max(1);
             self.replayed_bytes += bytes;
             if bytes == rest.len() {
-                self.had_field_expiry |= self.collection.read().has_expiring_fields();
                 if later.is_empty() {
                     return Some(false);
                 }

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
@@ -32,8 +31,6 @@ pub struct Editor<'a> {
     /// Receives the inverse operations, if the edits may have to be undone.
     undo_log: Option<&'a mut InverseOperations>,
     has_changed: bool,
-    allowed_features: u64,
-    used_features: u64,
     /// Hash fields that have expired by this time count as absent.
     now: UnixMillis,
 }
@@ -52,8 +49,6 @@ impl<'a> Editor<'a> {
             recorded_bytes_max: CHANGE_BYTES_MAX,
             undo_log: None,
             has_changed: false,
-            allowed_features: 0,
-            used_features: 0,
             now: UnixMillis(0),
         }
     }
@@ -61,11 +56,6 @@ impl<'a> Editor<'a> {
     /// Records up to another limit than that of a replicated change.
     pub(crate) fn with_recorded_bytes_max(self, recorded_bytes_max: usize) -> Self {
         Self { recorded_bytes_max, ..self }
-    }
-
-    /// Records a [`RangeRemoval`] or an [`ElementPatch`] only if its feature is among these.
-    pub(crate) fn with_features(self, allowed_features: u64) -> Self {
-        Self { allowed_features, ..self }
     }
 
     /// Also records the inverse of each operation.
@@ -89,11 +79,6 @@ impl<'a> Editor<'a> {
         self.has_changed
     }
 
-    /// The features of each [`RangeRemoval`] and [`ElementPatch`] that it has recorded or replayed.
-    pub(crate) fn used_features(&self) -> u64 {
-        self.used_features
-    }
-
     /// Marks the collection as changed, so that its key gets a new version even without edits.
     pub fn touch(&mut self) {
         self.has_changed = true;
@@ -103,7 +88,7 @@ impl<'a> Editor<'a> {
     /// Returns whether the field is new.
     pub fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         let operation = Operation::Set(Element { name: field, value });
-        if !(self.allows_patches_of(CollectionType::Bloom)
+        if !(self.collection.read().collection_type() == CollectionType::Bloom
             && self.record_patch(PatchTarget::Field(field), value))
         {
             self.record(operation);
@@ -221,7 +206,7 @@ impl<'a> Editor<'a> {
     /// Replaces the string at `index` of a list, or appends it if `index` is the length.
     pub fn replace(&mut self, index: usize, string: &[u8]) {
         let operation = Operation::Replace(index, string);
-        if !(self.allows_patches_of(CollectionType::Json)
+        if !(self.collection.read().collection_type() == CollectionType::Json
             && self.record_patch(PatchTarget::Index(index), string))
         {
             self.record(operation);
@@ -289,13 +274,11 @@ impl<'a> Editor<'a> {
         let Some(to) = self.recorded_operations.as_mut().filter(|to| to.len() <= bytes_max) else {
             return;
         };
-        if self.allowed_features & RELEASE_0_6 != 0
-            && stored.collection_type() == Kind::SortedSet
+        if stored.collection_type() == Kind::SortedSet
             && indices.len() >= RANGE_MEMBERS_MIN
             && let [Some(first), Some(last)] = [indices.start, indices.end - 1]
                 .map(|index| stored.at(index).map(RangeRemoval::position_of))
         {
-            self.used_features |= RELEASE_0_6;
             return RangeRemoval::new(&first, &last).write(to);
         }
         for removed in stored.range(indices) {
@@ -314,26 +297,18 @@ impl<'a> Editor<'a> {
         if count == 0 {
             return;
         }
-        if let Some(to) = &mut self.recorded_operations {
+        let bytes_max = self.recorded_bytes_max;
+        if let Some(to) = self.recorded_operations.as_mut().filter(|to| to.len() <= bytes_max) {
             let (stream, [first, last]) = (stream.as_stream(), &mut [Vec::new(), Vec::new()]);
             let name_at = |index: usize, name: &mut Vec<u8>| {
                 stream.range(index..index + 1).for_each(|it| _ = it.to_name(name));
             };
-            if self.allowed_features & RELEASE_0_5 != 0
-                && count > 1
-                && to.len() <= self.recorded_bytes_max
-            {
-                name_at(indices.start, first);
+            name_at(indices.start, first);
+            if count == 1 {
+                Operation::Remove(first).write(to);
+            } else {
                 name_at(indices.start + count - 1, last);
                 RangeRemoval { first, last }.write(to);
-                self.used_features |= RELEASE_0_5;
-            } else {
-                for removed in stream.range(indices.clone()) {
-                    if to.len() > self.recorded_bytes_max {
-                        break;
-                    }
-                    Operation::Remove(removed.to_name(first)).write(to);
-                }
             }
         }
         self.has_changed = true;
@@ -374,11 +349,9 @@ impl<'a> Editor<'a> {
     fn replay_range_removal(&mut self, range: RangeRemoval<'_>) -> Option<()> {
         let stored = self.collection.read();
         let (index, end) = if stored.collection_type() == Kind::Stream {
-            self.used_features |= RELEASE_0_5;
             let stream = stored.as_stream();
             (stream.count_before(range.first), stream.count_through(range.last))
         } else {
-            self.used_features |= RELEASE_0_6;
             let [first, last] = [range.first, range.last].map(|position| {
                 position.split_first_chunk().map(|(score, name)| (u64::from_be_bytes(*score), name))
             });
@@ -394,7 +367,6 @@ impl<'a> Editor<'a> {
 
     /// `new` is a buffer for the patched bytes.
     fn replay_patch(&mut self, patch: ElementPatch<'_>, new: &mut Vec<u8>) -> Option<()> {
-        self.used_features |= RELEASE_0_6;
         if patch.apply(base_of(self.read(), patch.target), new).ok()? {
             self.apply_within_bounds(match patch.target {
                 PatchTarget::Index(index) => Operation::Replace(index, new),
@@ -465,11 +437,6 @@ impl<'a> Editor<'a> {
         self.collection.apply(self.hasher, operation);
     }
 
-    #[inline]
-    fn allows_patches_of(&self, kind: CollectionType) -> bool {
-        self.allowed_features & RELEASE_0_6 != 0 && self.collection.read().collection_type() == kind
-    }
-
     /// As [`Self::record`], for only the bytes in which `new` differs from the stored element.
     /// Returns false if the whole element must be recorded instead.
     #[inline(never)]
@@ -482,7 +449,6 @@ impl<'a> Editor<'a> {
         let old = base_of(self.collection.read(), target);
         let may_patch = old.is_some() || matches!(target, PatchTarget::Field(_));
         if may_patch && ElementPatch::write(target, old.unwrap_or_default(), new, to) {
-            self.used_features |= RELEASE_0_6;
             return true;
         }
         old == Some(new)

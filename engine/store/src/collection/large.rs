@@ -90,13 +90,6 @@ impl LargeCollection {
         self.stream.as_ref().map_or(0, |it| it.bytes_saved(&self.elements))
     }
 
-    /// How much longer copies of its long names would be than their [references](SecondaryIndex).
-    #[inline]
-    pub(crate) fn bytes_saved_by_references(&self) -> usize {
-        let by_time = self.expiring.as_ref().map(|it| &it.by_time);
-        self.by_score.as_ref().or(by_time).map_or(0, |it| it.saved_bytes)
-    }
-
     /// The elements, or a [copy](StreamState::uncompressed) of a stream's.
     #[inline]
     pub(super) fn uncompressed_elements(&self) -> &Sequence {

@@ -18,9 +18,9 @@ const TAG_REMOVE_RANGE: u8 = 5;
 const TAG_SET_EXPIRING: u8 = 6;
 const TAG_SET_EXPIRY: u8 = 7;
 const TAG_SET_WATERMARK: u8 = 8;
-/// The first byte of an encoded [`RangeRemoval`], which needs the feature `RELEASE_0_5`.
+/// The first byte of an encoded [`RangeRemoval`].
 const TAG_REMOVE_NAME_RANGE: u8 = 9;
-/// The first byte of an encoded [`ElementPatch`], which needs the feature `RELEASE_0_6`.
+/// The first byte of an encoded [`ElementPatch`].
 pub(super) const TAG_PATCH: u8 = 10;
 
 /// The first byte of the names of a stream's entries, as opposed to its metadata and groups.
@@ -133,12 +133,10 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// The operation that removes a stream's elements from one name to another, both included. Only a
-/// [change that allows it](crate::keyspace::Changes::allows_range_removals) has one, and
+/// The operation that removes a stream's elements from one name to another, both included.
 /// [`Operation::read`] refuses it.
 ///
-/// In a sorted set, the range is one of [positions](Self::position_of) instead of names. That needs
-/// the feature `RELEASE_0_6`.
+/// In a sorted set, the range is one of [positions](Self::position_of) instead of names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RangeRemoval<'a> {
     /// The least name.
@@ -199,13 +197,6 @@ pub(crate) fn has_patch_or_range(kind: CollectionType, operations: &[u8]) -> boo
         }
     }
     true
-}
-
-/// Whether any of the encoded operations on a hash sets or removes an expiry time.
-pub(crate) fn sets_field_expiry(operations: &[u8]) -> bool {
-    let mut rest = PackedElements(operations);
-    std::iter::from_fn(|| Operation::read(Kind::Hash, &mut rest))
-        .any(|operation| !matches!(operation, Operation::Set(_) | Operation::Remove(_)))
 }
 
 /// Whether there are encoded operations on a stream, and none of them adds or removes an entry.

@@ -30,8 +30,7 @@ const LAST_STEP_FLAG: usize = 1;
 const RESIZES_FLAG: usize = 2;
 const FLAG_BITS: u32 = 2;
 
-/// The operation that changes parts of one element. Only a
-/// [change that allows it](crate::keyspace::Changes::allows_release_0_6) has one, and
+/// The operation that changes parts of one element.
 /// [`Operation::read`](super::Operation::read) refuses it.
 ///
 /// A replica that is receiving a snapshot has each element either as the leader has it, or not at

@@ -129,7 +129,6 @@ proptest! {
     fn a_collection_and_its_replica_match_a_model_as_they_grow_and_shrink(
         kind in select(CollectionType::ALL),
         hash_bits in select(&[u64::MAX, 7 << 61, 0]),
-        features in select(&[0, u64::MAX]),
         steps in vec((0..8_u8, 0..300_usize, 0..1000_usize), 0..500),
     ) {
         let hasher = HASHER.with_hash_mask(hash_bits);
@@ -139,8 +138,7 @@ proptest! {
         let mut model = Vec::new();
         for steps in [steps, removals].concat().chunks(50) {
             let mut operations = Vec::new();
-            let mut editor =
-                Editor::new(&mut owned, &hasher, Some(&mut operations)).with_features(features);
+            let mut editor = Editor::new(&mut owned, &hasher, Some(&mut operations));
             for step in steps {
                 edit(*step, &mut editor, &mut model);
             }

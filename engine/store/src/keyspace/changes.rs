@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6};
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
@@ -33,15 +32,8 @@ pub struct Changes {
     pub too_long: bool,
     /// One of the records is a [`Record::Rename`], for which the spans do not suffice.
     pub has_rename: bool,
-    /// Some member cannot read a [`Record::Rename`], so none is written. A setting: it outlasts
+    /// The records are only kept for later, so they may have nearly 4 GiB. A setting: it outlasts
     /// [`Self::clear`].
-    pub avoids_renames: bool,
-    /// Every member can read a [`RangeRemoval`](crate::collection::RangeRemoval). A setting too.
-    pub allows_range_removals: bool,
-    /// Every member can read a patch of an element, and a range removal in a sorted set. A setting
-    /// too.
-    pub allows_release_0_6: bool,
-    /// The records are only kept for later, so they may have nearly 4 GiB. A setting too.
     pub is_tentative: bool,
     /// The keyspace events, which outlast [`Self::clear`]: an execution has them without a change
     /// too.
@@ -55,13 +47,6 @@ impl Changes {
     #[inline]
     pub(super) fn bytes_max(&self) -> usize {
         if self.is_tentative { TENTATIVE_CHANGE_BYTES_MAX } else { CHANGE_BYTES_MAX }
-    }
-
-    /// The features that the operations on a collection may need.
-    #[inline]
-    pub(super) fn allowed_features(&self) -> u64 {
-        (u64::from(self.allows_range_removals) * RELEASE_0_5)
-            | (u64::from(self.allows_release_0_6) * RELEASE_0_6)
     }
 
     /// Appends a record and its span. If the records then exceed their limit, discards them

@@ -1,6 +1,5 @@
 //! The keyspace methods with which commands read and edit collections.
 
-use piccolo_schema::features::{COLLECTIONS, MODULE_TYPES};
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
@@ -71,16 +70,6 @@ impl Keyspace<'_> {
         (!entry.is_collection).then_some(entry.value)
     }
 
-    /// Checks that [`Self::alter`] would accept new elements: the key holds this kind, or is absent
-    /// while collections may be created. Counts a use.
-    pub fn may_alter(&mut self, key: Key<'_>, kind: Kind) -> Result<(), CollectionError> {
-        if self.collection(key, kind)?.is_empty() {
-            self.check_type_allowed(kind.into())
-        } else {
-            Ok(())
-        }
-    }
-
     /// Runs `edit` on the live collection under `key`, or on an empty one if the key is absent. The
     /// key is deleted if the result is empty. If `edit` changes nothing, the version stays and
     /// nothing is recorded.
@@ -106,7 +95,8 @@ impl Keyspace<'_> {
             Some(_) => return Err(CollectionError::WrongType),
             None => {
                 let (collection, result) = self.build_of_type(kind, edit);
-                return self.store(key, collection).map(|()| result);
+                self.store(key, collection);
+                return Ok(result);
             }
         };
         self.edit_stored(key, expires, version, edit).ok_or(CollectionError::WrongType)
@@ -129,18 +119,15 @@ impl Keyspace<'_> {
             self.tables.selected.take_collection_to_edit(key.hash, key.bytes)?
         };
         let bytes_max = self.changes.as_ref().map_or(CHANGE_BYTES_MAX, |it| it.bytes_max());
-        let features = self.changes.as_ref().map_or(0, |it| it.allowed_features());
         let operations = self.changes.as_mut().map(|changes| &mut changes.collection_operations);
         let inverse = step.and_then(|step| self.undo.as_mut()?.inverse_operations_mut(step));
         let inverse_bytes = inverse.as_ref().map_or(0, |inverse| inverse.bytes());
         let mut editor = Editor::new(&mut collection, &self.hasher, operations)
             .with_recorded_bytes_max(bytes_max)
-            .with_features(features)
             .with_time(self.now)
             .with_undo_log(inverse);
         let result = edit(&mut editor);
         let has_changed = editor.has_changed();
-        self.tables.note_features(editor.used_features());
         if let Some(step) = step {
             self.account_for_recorded_edit(step, inverse_bytes, collection.read());
         } else if has_changed && must_save {
@@ -153,17 +140,6 @@ impl Keyspace<'_> {
             self.tables.put_collection(key.hash, key.bytes, collection, expires, version);
         }
         Some(result)
-    }
-
-    /// Runs `edit` on an empty collection, and then stores it under `key` as `store` does.
-    pub fn replace<R>(
-        &mut self,
-        key: Key<'_>,
-        kind: Kind,
-        edit: impl FnOnce(&mut Editor<'_>) -> R,
-    ) -> Result<R, CollectionError> {
-        let (collection, result) = self.build(kind, edit);
-        self.store(key, collection).map(|()| result)
     }
 
     /// Runs `edit` on an empty collection without a key. Other collections can be read meanwhile.
@@ -186,20 +162,14 @@ impl Keyspace<'_> {
         (collection, result)
     }
 
-    /// Replaces any value of `key` with a new collection without a TTL, or fails if collections may
-    /// not be created. An empty collection deletes the key.
-    pub fn store(
-        &mut self,
-        key: Key<'_>,
-        collection: OwnedCollection,
-    ) -> Result<(), CollectionError> {
+    /// Replaces any value of `key` with a new collection without a TTL. An empty collection deletes
+    /// the key.
+    pub fn store(&mut self, key: Key<'_>, collection: OwnedCollection) {
         if collection.read().is_empty() {
             self.remove(key);
         } else {
-            self.check_type_allowed(collection.read().collection_type())?;
             self.put_collection(key, collection, None);
         }
-        Ok(())
     }
 
     /// The live collection under `key`: a copy if it `stays`, otherwise the collection itself, and
@@ -255,13 +225,6 @@ impl Keyspace<'_> {
         let hits = self.lookups.as_ref().map_or(0, |lookups| lookups.hits);
         let words = [self.now.0, self.version.packed(), hits, self.seeds_drawn.into(), salt];
         self.hasher.hash(words.map(u64::to_le_bytes).as_flattened())
-    }
-
-    /// Fails if no value of this type may be created, because a member is too old to replicate it.
-    pub fn check_type_allowed(&self, kind: CollectionType) -> Result<(), CollectionError> {
-        let feature = if kind.is_module_type() { MODULE_TYPES } else { COLLECTIONS };
-        let is_allowed = self.lacking_features & feature == 0;
-        if is_allowed { Ok(()) } else { Err(CollectionError::OldMember) }
     }
 
     /// Stores an edited collection with the new version, invalidates its watches, and records and

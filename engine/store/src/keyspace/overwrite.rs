@@ -7,7 +7,7 @@ use piccolo_schema::time::UnixMillis;
 
 use super::difference::{Difference, changed_ranges};
 use super::{Key, Keyspace};
-use crate::collection::{CollectionError, CollectionType, OwnedCollection};
+use crate::collection::{CollectionType, OwnedCollection};
 
 /// A shorter string is written whole.
 const COMPARED_STRING_BYTES_MIN: usize = 256;
@@ -32,16 +32,10 @@ impl Keyspace<'_> {
     }
 
     /// Has the effect of [`Self::store`].
-    ///
-    /// # Errors
-    ///
-    /// Collections may not be created.
-    pub fn overwrite_collection(
-        &mut self,
-        key: Key<'_>,
-        collection: OwnedCollection,
-    ) -> Result<(), CollectionError> {
-        if self.edit_to(key, &collection, None) { Ok(()) } else { self.store(key, collection) }
+    pub fn overwrite_collection(&mut self, key: Key<'_>, collection: OwnedCollection) {
+        if !self.edit_to(key, &collection, None) {
+            self.store(key, collection);
+        }
     }
 
     /// The ranges to patch, if they cover at most half of `value`. No record shortens a string, or

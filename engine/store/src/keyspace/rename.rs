@@ -9,13 +9,12 @@ use crate::records::{Record, Rename};
 
 impl Keyspace<'_> {
     /// Moves the live entry under `from` to a different key, replacing any value there. The cost
-    /// does not depend on the size of a large value, unless [renames are
-    /// avoided](super::Changes::avoids_renames).
+    /// does not depend on the size of a large value.
     pub fn rename(&mut self, from: Key<'_>, database: Database, to: Key<'_>) {
         let Some(entry) = self.get_no_touch(from) else { return };
         let (expires, is_long) = (entry.expires, entry.value.len() >= LONG_VALUE_BYTES_MIN);
         let is_large = self.peek(from).is_ok_and(|found| found.is_some_and(Collection::is_large));
-        if !(is_long || is_large) || self.changes.as_ref().is_some_and(|it| it.avoids_renames) {
+        if !(is_long || is_large) {
             return self.rewrite_under_new_key(from, database, to, false);
         }
         // One rename record replaces the records of the individual steps.

@@ -40,7 +40,7 @@ pub struct CommandSettings {
     pub size_limits: SizeLimitsCell,
     /// The eviction policy.
     pub policy: Policy,
-    /// Only writes count as uses, which turns LRU into LRM. The released [`Policy`] lacks that.
+    /// Only writes count as uses, which turns LRU into LRM.
     pub ignores_reads: bool,
     /// The setting `read-only` is on.
     pub is_read_only: bool,
@@ -86,11 +86,8 @@ impl CommandSettings {
     ) -> Keyspace<'a> {
         Keyspace {
             settings: self,
-            // The released builders can replace these, so a keyspace has copies.
-            locator: &self.locator,
             size_limits: SizeLimits(self.size_limits.packed.load(Relaxed)),
             policy: self.policy,
-            lacking_features: self.lacking_features,
             ..Keyspace::new(tables, hasher, now, version, changes)
         }
     }

@@ -177,13 +177,12 @@ impl Keyspace<'_> {
         })
     }
 
-    /// Calls `run` while no key expires and no lookup is counted, then reselects the database. Any
-    /// type may be created: a transaction must commit even if an old member has joined meanwhile.
+    /// Calls `run` while no key expires and no lookup is counted, then reselects the database.
     fn without_expiry<R>(&mut self, run: impl FnOnce(&mut Self) -> R) -> R {
         let (now, database) = (std::mem::replace(&mut self.now, UnixMillis(0)), self.database());
-        let (lookups, lacking) = (self.lookups.take(), std::mem::take(&mut self.lacking_features));
+        let lookups = self.lookups.take();
         let result = run(self);
-        (self.now, self.lookups, self.lacking_features) = (now, lookups, lacking);
+        (self.now, self.lookups) = (now, lookups);
         self.select(database);
         result
     }

@@ -102,7 +102,7 @@ impl SlotTable {
     ) -> usize {
         let begin = Sweep { cursor: 0, first_expiry: u64::MAX };
         let mut sweep = self.rare.as_mut().and_then(|it| it.expiry_sweep.take()).unwrap_or(begin);
-        self.rare.take_if(|it| it.saved_bytes() == 0);
+        self.rare.take_if(|it| it.bytes_saved_by_compression == 0);
         let entries_max = entries_max.max(1);
         let mut left = entries_max;
         loop {

@@ -129,12 +129,9 @@ impl SlotTable {
             }
             small.shrink();
         } else if let SmallOrLarge::Large(large) = &collection
-            && let saved = (large.bytes_saved_by_compression(), large.bytes_saved_by_references())
-            && saved != (0, 0)
+            && let saved @ 1.. = large.bytes_saved_by_compression()
         {
-            let rare = self.rare.get_or_insert_default();
-            rare.bytes_saved_by_compression += saved.0;
-            rare.bytes_saved_by_references += saved.1;
+            self.rare.get_or_insert_default().bytes_saved_by_compression += saved;
         }
         // The entry from which it was taken is reused, which saves two allocations.
         if let Ok(handle) = self.parts.part_mut(hash).find(hash, key)

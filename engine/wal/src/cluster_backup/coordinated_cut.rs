@@ -11,7 +11,7 @@ use piccolo_store::slot_set::SlotSet;
 use super::message::{HOLD_LEASE, Report};
 use crate::bytes::FieldReader;
 
-/// The argument in place of a slot. Release 0.3.0 replies with `ERR`.
+/// The argument in place of a slot.
 pub const CUT_ARGUMENT: &[u8] = b"CUT";
 
 /// The parameters of one attempt. The shards get them too, without the slots.

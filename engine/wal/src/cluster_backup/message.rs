@@ -17,12 +17,10 @@ pub const OWN_BACKUP_ID_PREFIX: u64 = 0xffff_ffff << 32;
 /// The upper half of the id with which `piccolo import --follow` reads a cluster's changes.
 pub const IMPORT_ID_PREFIX: u64 = 0xffff_fffe << 32;
 
-/// The arguments with which `PICCOLO.RESTORE` returns the cluster's encoded locator. Release 0.3.0
-/// replies with `ERR`, and is only in clusters with the plain one.
+/// The arguments with which `PICCOLO.RESTORE` returns the cluster's encoded locator.
 pub const LOCATOR_QUERY: [&[u8]; 2] = [b"GET", b"LOCATOR"];
 
 /// The arguments with which `PICCOLO.BACKUP` returns the cluster's id, as 16 little-endian bytes.
-/// Releases up to 0.4.0 reply with `ERR`.
 pub const CLUSTER_QUERY: [&[u8]; 2] = [b"GET", b"CLUSTER"];
 
 /// The arguments for which both commands reply as `CONFIG GET` does for the settings of a backup.
@@ -31,34 +29,18 @@ pub const SETTINGS_QUERY: [&[u8]; 2] = [b"GET", b"SETTINGS"];
 /// The arguments with which `PICCOLO.BACKUP` says whether the setting `read-only` is in force.
 ///
 /// The reply is 0 unless no leader executes writes and every command across slots has ended.
-/// Otherwise it is a positive number, which changes if the setting was off in between. While a
-/// member is too old to obey the setting, the reply is `ERR`.
+/// Otherwise it is a positive number, which changes if the setting was off in between.
 pub const READ_ONLY_QUERY: [&[u8]; 2] = [b"GET", b"READ-ONLY"];
 /// The arguments with which `PICCOLO.BACKUP` lists the names of the unreachable members for which
 /// [`READ_ONLY_QUERY`] waits, because they may hold popped elements.
 pub const POP_HOLDERS_QUERY: [&[u8]; 2] = [b"GET", b"POP-HOLDERS"];
-/// The settings that a restore of release 0.4.0 can store. The table of settings has the current
-/// ones.
-pub const RESTORED_SETTINGS: &[&str] = &[
-    "atomicity",
-    "loglevel",
-    "maxmemory-policy",
-    "notify-keyspace-events",
-    "pipeline-order",
-    "slowlog-log-slower-than",
-    "slowlog-max-len",
-    "tracking-table-max-keys",
-];
-/// The others, which depend on a cluster's machines, or are fixed when it is created.
-pub const REPORTED_SETTINGS: &[&str] =
-    &["key-groups", "maxmemory", "replicas", "single-slot-databases"];
 
 /// The argument after which `PICCOLO.RESTORE` takes `name=value`, and stores that setting for the
 /// cluster.
 pub const STORE_SETTING: &[u8] = b"SETTING";
 
 /// With this and the id of a complete restore, `PICCOLO.RESTORE` lets its markers expire soon, and
-/// replies with 1 if a node is full. While a member runs 0.4.0 or older, the reply is `ERR`.
+/// replies with 1 if a node is full.
 pub const END_RESTORE: &[u8] = b"END";
 
 /// The request has succeeded. To a check: the slot is restored.

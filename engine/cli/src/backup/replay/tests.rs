@@ -41,7 +41,6 @@ fn patches_and_ranges_of_scores_give_the_keys_that_the_leader_has() {
     for seed in 0..60 {
         let mut random = Random(Xoshiro256PlusPlus::seed_from_u64(seed));
         let (mut tables, mut changes) = (Tables::new(), Changes::default());
-        changes.allows_release_0_6 = true;
         let (now, version) = (UnixMillis(0), Version::unpacked(1));
         let mut keyspace = Keyspace::new(&mut tables, HASHER, now, version, Some(&mut changes));
         for kind in [CollectionType::Json, CollectionType::Bloom, CollectionType::SortedSet] {

@@ -50,7 +50,6 @@ impl Maintenance {
             Comparison::RoomAnswer(answer) => {
                 return slots.on_room_answer(&env.context, slot, from, answer);
             }
-            _ => None,
         };
         if let Some(answer) = answer {
             let is_long = matches!(answer, Comparison::Range(..));

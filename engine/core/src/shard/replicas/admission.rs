@@ -12,14 +12,13 @@ use piccolo_schema::admission::{Purpose, RoomAnswer, RoomRequest};
 use piccolo_schema::comparison::Comparison;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
-use piccolo_store::SlotTable;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Replicas;
 use super::durable_voter::substitutes_needed;
 use super::first_replica::is_stopping;
 use super::observer::Observer;
-use super::reservations::{unevictable_bytes, unevictable_part};
+use super::reservations::unevictable_bytes;
 use super::substitutes::is_same_member;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -116,11 +115,7 @@ impl<O: Observer> Replicas<O> {
             Purpose::Placement
         };
         let unevictable = unevictable_bytes(tables, context.memory.policy);
-        let mut request = RoomRequest::new(purpose, tables.bytes() as u64, unevictable);
-        request.saved_bytes = tables.iter().map(|(_, table)| table.saved_bytes() as u64).sum();
-        request.saved_unevictable_bytes =
-            unevictable_part(tables, context.memory.policy, SlotTable::saved_bytes);
-        Some(request)
+        Some(RoomRequest::new(purpose, tables.bytes() as u64, unevictable))
     }
 
     /// Handles a node's answer to a request for room.
@@ -144,7 +139,9 @@ impl<O: Observer> Replicas<O> {
                 admissions.requests.remove(&(slot, node));
                 admissions.refused_slots_by_node.entry(node).or_default().insert(slot);
             }
-            _ => _ = admissions.deferred_until_by_node.insert(node, now + RETRY_INTERVAL),
+            RoomAnswer::Deferred => {
+                admissions.deferred_until_by_node.insert(node, now + RETRY_INTERVAL);
+            }
         }
     }
 

@@ -283,8 +283,7 @@ impl<O: Observer> Replicas<O> {
         self.send_with_disk_info(env, to, lane, message);
     }
 
-    /// Sends a replica's message with its `DiskInfo`. For a node that would ignore that, the
-    /// message may have to wait for an fsync instead.
+    /// Sends a replica's message with its `DiskInfo`.
     #[inline]
     pub(crate) fn send_with_disk_info(
         &mut self,

@@ -5,13 +5,13 @@ use std::ops::Range;
 
 use piccolo_ring::group::Group;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_5, RELEASE_0_6, RENAMES, has};
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::slot_message::Records;
 use piccolo_store::apply::apply;
+use piccolo_store::collection::Kind;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::records::NotARecord;
+use piccolo_store::records::{NotARecord, Record};
 use piccolo_store::{LONG_VALUE_BYTES_MIN, Tables, records};
 
 use super::Replicas;
@@ -179,7 +179,7 @@ impl<O: Observer> Replicas<O> {
         )?;
         local_slot.update_group_size();
         if simulation::IS_ENABLED {
-            count_newer_operations(records);
+            count_patches_and_ranges(records);
         }
         if let Some(disk) = &mut self.feed.disk {
             let is_needed = || local_slot.group.as_ref().is_some_and(|it| needs_own_disk(env, it));
@@ -226,16 +226,8 @@ impl<O: Observer> Replicas<O> {
     }
 }
 
-/// Changes with a rename record. Snapshots in progress need different records, and older nodes
-/// cannot decode a rename.
+/// Changes with a rename record. Snapshots in progress need different records.
 impl<O: Observer> Replicas<O> {
-    /// Enables renames, range removals and patches only while every live member can decode them.
-    pub(crate) fn update_rename_support(&mut self, context: &Context) {
-        self.scratch.changes.avoids_renames = !context.members.supports(RENAMES);
-        self.scratch.changes.allows_range_removals = context.members.supports(RELEASE_0_5);
-        self.scratch.changes.allows_release_0_6 = context.members.supports(RELEASE_0_6);
-    }
-
     /// Sends a change with a rename to the followers. Each snapshot in progress gets the change's
     /// effect behind its cursor as extra chunks, or is aborted if that is not possible.
     #[cold]
@@ -277,11 +269,11 @@ impl<O: Observer> Replicas<O> {
     }
 }
 
-fn count_newer_operations(mut records: &[u8]) {
+fn count_patches_and_ranges(mut records: &[u8]) {
     while let Ok(Some((_, record))) = records::take_next(&mut records) {
-        let path =
-            if record.has_module_type() { Path::PatchedElement } else { Path::RemovedMemberRange };
-        path.count_if(has(record.required_features(), RELEASE_0_6));
+        let is_sorted_set = matches!(record, Record::Alter(it) if it.kind == Kind::SortedSet);
+        Path::PatchedElement.count_if(record.has_module_type() && record.has_patch_or_range());
+        Path::RemovedMemberRange.count_if(is_sorted_set && record.has_patch_or_range());
     }
 }
 

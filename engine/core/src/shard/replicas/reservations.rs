@@ -12,7 +12,7 @@ use piccolo_schema::admission::{Purpose, RoomAnswer, RoomRequest};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
-use piccolo_store::{Policy, SlotTable, Tables};
+use piccolo_store::{Policy, Tables};
 
 use super::Replicas;
 use super::observer::Observer;
@@ -207,22 +207,14 @@ impl<O: Observer> Replicas<O> {
     }
 }
 
-/// The bytes of a slot that `policy` cannot evict.
+/// The bytes of a slot that `policy` cannot evict. Keys with and without a TTL are taken to have
+/// the same mean size.
 pub(super) fn unevictable_bytes(tables: &Tables, policy: Policy) -> u64 {
-    unevictable_part(tables, policy, SlotTable::bytes)
-}
-
-/// The same for any measure of size. Keys with and without a TTL are taken to have the same mean.
-pub(super) fn unevictable_part(
-    tables: &Tables,
-    policy: Policy,
-    bytes_of: fn(&SlotTable) -> usize,
-) -> u64 {
     let sizes = tables.iter().map(|(database, table)| {
         if !policy.evicts() || !database.is_cache() {
-            bytes_of(table)
+            table.bytes()
         } else if policy.is_volatile() {
-            bytes_of(table) / table.len().max(1) * (table.len() - table.entries_with_ttl())
+            table.bytes() / table.len().max(1) * (table.len() - table.entries_with_ttl())
         } else {
             0
         }

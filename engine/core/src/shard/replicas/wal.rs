@@ -14,7 +14,7 @@ use piccolo_command::run::any_command;
 use piccolo_ring::group::{DiskMode, Lane};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
-use piccolo_schema::slot_message::{Body, SlotMessage};
+use piccolo_schema::slot_message::SlotMessage;
 use piccolo_schema::time::{Moment, Now};
 use piccolo_store::records::Record;
 use piccolo_store::{Tables, records};

@@ -47,6 +47,8 @@ fn slot() -> Slot {
 
 struct Follower {
     shard: Shard,
+    /// The slot that receives the messages.
+    slot: Slot,
     disk: Disk,
     writer: Writer<Disk>,
     /// Blocks queued for the writer, which takes `bytes_per_tick` of them.
@@ -73,6 +75,7 @@ impl Follower {
         writer.push_roster(1, Roster { cluster: CLUSTER, members: Vec::new() });
         let mut follower = Self {
             shard,
+            slot: slot(),
             disk,
             writer,
             queue: VecDeque::new(),
@@ -88,7 +91,7 @@ impl Follower {
     }
 
     fn deliver(&mut self, body: Body) {
-        let message = &mut SlotMessage { slot: slot(), era: Era::FIRST, term: TERM, body };
+        let message = &mut SlotMessage { slot: self.slot, era: Era::FIRST, term: TERM, body };
         self.shard.slots.receive_message(&mut self.shard.env, LEADER, message, DiskInfo::None);
     }
 

@@ -53,7 +53,7 @@ fn count_staged_edits(base: &[u8], change: &[&[u8]]) -> usize {
     assert!(steps >= edits * LARGE / STEP_OPERATIONS);
     let result = staged.apply(&mut tables, hasher, &mut Vec::new());
     assert_eq!(result, apply(&mut expected, hasher, &change, &mut Vec::new()));
-    let state = |it: &Tables| (it.digest(&hasher), it.len(), it.database(), it.had_field_expiry());
+    let state = |it: &Tables| (it.digest(&hasher), it.len(), it.database());
     assert_eq!(state(&tables), state(&expected));
     edits
 }

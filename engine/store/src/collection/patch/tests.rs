@@ -1,7 +1,6 @@
 //! Tests of patches: their encoding, their size, and replicas that apply them.
 
 use piccolo_ring::group::Cursor;
-use piccolo_schema::features::RELEASE_0_6;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -10,9 +9,8 @@ use super::PatchTarget::{Field, Index};
 use super::*;
 use crate::Tables;
 use crate::collection::CollectionType::{Bloom, Json, SortedSet};
-use crate::collection::{Editor, Kind};
+use crate::collection::Editor;
 use crate::keyspace::Keyspace;
-use crate::records::required_features;
 use crate::replica_testing::{Group, HASHER, Rng, fill, receive};
 
 /// The patch from `old` to `new`, which must give `new`.
@@ -157,7 +155,7 @@ proptest! {
         kind in select(&[Json, Bloom, SortedSet]),
         seed: u32,
     ) {
-        let mut group = Group { allows_release_0_6: true, ..Group::default() };
+        let mut group = Group::default();
         group.execute(HASHER, |it| fill(it, it.key(b"k"), Some(kind)));
         let (mut rng, mut copy, mut cursor) = (Rng(seed.into()), Tables::new(), Cursor::START);
         for round in 0..80 {
@@ -182,28 +180,6 @@ proptest! {
             if next.is_none() {
                 prop_assert_eq!(std::mem::take(&mut copy).digest(&HASHER), digest);
             }
-        }
-    }
-}
-
-#[test]
-fn only_a_change_that_allows_it_needs_the_newer_release() {
-    for kind in CollectionType::ALL.iter().copied() {
-        for allows_release_0_6 in [false, true] {
-            let mut group = Group { allows_release_0_6, ..Group::default() };
-            group.execute(HASHER, |it| fill(it, it.key(b"k"), Some(kind)));
-            let edit = |editor: &mut Editor<'_>| match kind.layout() {
-                Kind::List => editor.replace(0, &[b'0'; 200]),
-                Kind::Hash => _ = editor.set(b"new", &[0; 99]),
-                _ => editor.cut(3..9),
-            };
-            let change =
-                group.execute(HASHER, |it| it.alter_of_type(it.key(b"k"), kind, edit).unwrap());
-            let [leader, follower] =
-                [&group.leader, &group.follower].map(Tables::required_features);
-            let needs = [required_features(&change.records), leader, follower];
-            let is_new = allows_release_0_6 && matches!(kind, Json | Bloom | SortedSet);
-            assert_eq!(needs.map(|it| it & RELEASE_0_6 != 0), [is_new; 3], "{kind:?}");
         }
     }
 }

@@ -68,7 +68,7 @@ impl StreamState {
     }
 
     /// An uncompressed copy, which lasts until the next change and is not counted as memory. It
-    /// serves the released methods that lend whole elements; a node calls none of them on a stream.
+    /// serves the methods that lend whole elements; a node calls none of them on a stream.
     #[cold]
     pub(in crate::collection) fn uncompressed(&self, items: &Sequence) -> &Sequence {
         self.uncompressed.get_or_init(|| {

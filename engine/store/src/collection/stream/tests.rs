@@ -107,7 +107,6 @@ proptest! {
     #[test]
     fn a_stream_and_its_replica_keep_any_bytes(
         has_real_pages: bool,
-        allows_ranges: bool,
         bursts in vec((0..8_u8, 0..PREFIXES.len(), 300..600_u64, -3..4_i64, 1..90_i64), 0..30),
     ) {
         if has_real_pages { use_real_pages() } else { use_small_pages() }
@@ -115,14 +114,12 @@ proptest! {
         let mut model = Model::new();
         for (action, prefix, first, stride, count) in bursts {
             let mut operations = Vec::new();
-            let mut editor = Editor::new(&mut owned, &HASHER, Some(&mut operations))
-                .with_features(if allows_ranges { u64::MAX } else { 0 });
+            let mut editor = Editor::new(&mut owned, &HASHER, Some(&mut operations));
             for step in 0..count {
                 let name = name(prefix, first.wrapping_add_signed(step * stride));
                 let number = (first as usize + (step * count) as usize) % 1000;
                 edit(action, name, number, &mut editor, &mut model);
             }
-            prop_assert!(allows_ranges || editor.used_features() == 0);
             Editor::new(&mut replica, &HASHER, None).replay(&operations).unwrap();
             check(&owned, &model);
             check(&replica, &model);

@@ -1,7 +1,6 @@
 //! Tests of the types that share the layout of a list or a hash.
 
 use piccolo_ring::group::Cursor;
-use piccolo_schema::features::MODULE_TYPES;
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 use proptest::collection::vec;
@@ -11,7 +10,6 @@ use crate::Tables;
 use crate::collection::CollectionType::{Bloom, Json};
 use crate::collection::{CollectionError, Editor};
 use crate::keyspace::Keyspace;
-use crate::records::need_release_0_5;
 use crate::replica_testing::{Group, HASHER, add, fill, receive};
 
 fn open(tables: &mut Tables) -> Keyspace<'_> {
@@ -32,29 +30,6 @@ fn a_module_type_and_its_layout_refuse_each_other() {
             }
         }
     }
-}
-
-#[test]
-fn only_a_module_type_needs_the_newer_release() {
-    for kind in [Json, Bloom, Json.layout().into(), Bloom.layout().into()] {
-        let mut group = Group::default();
-        let changes = group.execute(HASHER, |it| fill(it, it.key(b"k"), Some(kind)));
-        assert_eq!(need_release_0_5(&changes.records), kind.is_module_type());
-        assert_eq!(group.follower.has_module_types(&HASHER), kind.is_module_type());
-        group.execute(HASHER, |it| _ = it.remove(it.key(b"k")));
-        assert!(!group.follower.has_module_types(&HASHER));
-        assert_eq!(group.follower.may_need_release_0_5(), kind.is_module_type());
-    }
-}
-
-#[test]
-fn an_old_member_prevents_a_new_document_but_not_the_commit_of_a_prepared_one() {
-    let prepared = Group::default().execute(HASHER, |it| fill(it, it.key(b"k"), Some(Json)));
-    let mut tables = Tables::new();
-    let mut keyspace = open(&mut tables).with_lacking_features(MODULE_TYPES);
-    assert_eq!(keyspace.apply_records(&prepared.records), Ok(()));
-    let created = keyspace.alter_of_type(keyspace.key(b"new"), Json, |it| add(it, 0));
-    assert_eq!((created, tables.len()), (Err(CollectionError::OldMember), 1));
 }
 
 #[test]

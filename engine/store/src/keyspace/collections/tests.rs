@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use crate::apply::apply;
-use crate::collection::{CollectionError, CollectionType, Editor, Kind};
+use crate::collection::{CollectionType, Editor, Kind};
 use crate::keyspace::{Changes, Keyspace};
 use crate::{KeyHasher, Tables};
 
@@ -42,7 +42,7 @@ fn change(keyspace: &mut Keyspace<'_>, action: u8, key: u8, number: usize) {
         (0, _) | (_, None) => {
             let (new, ()) = keyspace
                 .build_of_type(any, |editor| (0..200).for_each(|number| add(editor, number)));
-            keyspace.store(key, new).unwrap();
+            keyspace.store(key, new);
         }
         (1, _) if number % 5 == 1 => keyspace.clear_and_keep(),
         (1, _) => keyspace.put(key, b"string", None),
@@ -121,26 +121,12 @@ fn a_string_of_any_length_replaces_a_collection() {
     let mut keyspace = Keyspace::new(&mut tables, HASHER, UnixMillis(0), Version::ZERO, None);
     let key = keyspace.key(b"k");
     for (members, bytes) in [(1, 4), (200, crate::LONG_VALUE_BYTES_MIN)] {
-        keyspace
-            .replace(key, Kind::Set, |editor| (0..members).for_each(|number| add(editor, number)))
-            .unwrap();
+        let (set, ()) =
+            keyspace.build(Kind::Set, |editor| (0..members).for_each(|number| add(editor, number)));
+        keyspace.store(key, set);
         keyspace.put(key, &vec![1; bytes], None);
         assert_eq!(keyspace.string(key).unwrap().unwrap().value, vec![1; bytes]);
     }
-}
-
-#[test]
-fn with_an_old_member_no_collection_is_created_and_nothing_changes() {
-    let mut tables = Tables::new();
-    let mut keyspace = Keyspace::new(&mut tables, HASHER, UnixMillis(0), Version::ZERO, None)
-        .with_collections(false);
-    let key = keyspace.key(b"k");
-    assert_eq!(
-        keyspace.alter(key, Kind::Set, |editor| editor.add(b"a")),
-        Err(CollectionError::OldMember)
-    );
-    assert_eq!(keyspace.alter(key, Kind::Set, |editor| editor.remove(b"a")), Ok(false));
-    assert!(keyspace.is_empty() && !keyspace.dirty());
 }
 
 #[test]

@@ -11,8 +11,8 @@ use crate::{Tables, records};
 fn a_rename_record_has_the_same_effect_as_records_of_the_whole_value() {
     let kinds = || CollectionType::ALL.iter().copied().map(Some).chain([None]);
     for (source, target) in kinds().flat_map(|one| kinds().map(move |other| (one, other))) {
-        let run_rename = |avoids_renames| {
-            let mut group = Group { avoids_renames, ..Group::default() };
+        let run_rename = |is_rewritten: bool| {
+            let mut group = Group::default();
             group.execute(HASHER, |keyspace| {
                 let [from, to] = [b"a", b"b"].map(|name| keyspace.key(name));
                 fill(keyspace, from, source);
@@ -20,10 +20,15 @@ fn a_rename_record_has_the_same_effect_as_records_of_the_whole_value() {
                 keyspace.set_expires(if source == target { from } else { to }, EXPIRY);
             });
             let changes = group.execute(HASHER, |keyspace| {
-                keyspace.rename(keyspace.key(b"a"), Database::FIRST, keyspace.key(b"b"));
+                let [from, to] = [b"a", b"b"].map(|name| keyspace.key(name));
+                if is_rewritten {
+                    keyspace.rewrite_under_new_key(from, Database::FIRST, to, false);
+                } else {
+                    keyspace.rename(from, Database::FIRST, to);
+                }
             });
-            assert_eq!(records::has_rename(&changes.records), !avoids_renames);
-            assert_eq!(changes.records.len() < 50, !avoids_renames);
+            assert_eq!(records::has_rename(&changes.records), !is_rewritten);
+            assert_eq!(changes.records.len() < 50, !is_rewritten);
             assert_eq!(group.leader.digest(&HASHER), group.follower.digest(&HASHER));
             (group.leader.digest(&HASHER), group.follower.bytes())
         };

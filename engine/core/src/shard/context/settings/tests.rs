@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use piccolo_admin_api::settings::{Syntax, backed_up_names, restored_names, row, rows};
 use piccolo_command::acl::audit::LOG_ENTRIES_MAX;
 use piccolo_store::Policy;
-use piccolo_wal::cluster_backup::message::{REPORTED_SETTINGS, RESTORED_SETTINGS};
 
 use super::{Setting, compared};
 
@@ -61,8 +60,13 @@ fn the_codes_of_release_0_4_keep_their_meanings() {
 
 #[test]
 fn backups_keep_the_settings_of_release_0_4() {
-    for name in RESTORED_SETTINGS.iter().chain(REPORTED_SETTINGS) {
-        assert!(backed_up_names().any(|it| it == *name), "{name}");
-        assert_eq!(restored_names().any(|it| it == *name), RESTORED_SETTINGS.contains(name));
+    let restored = "atomicity loglevel maxmemory-policy notify-keyspace-events pipeline-order \
+        slowlog-log-slower-than slowlog-max-len tracking-table-max-keys";
+    let reported = "key-groups maxmemory replicas single-slot-databases";
+    for (names, is_restored) in [(restored, true), (reported, false)] {
+        for name in names.split(' ') {
+            assert!(backed_up_names().any(|it| it == name), "{name}");
+            assert_eq!(restored_names().any(|it| it == name), is_restored, "{name}");
+        }
     }
 }

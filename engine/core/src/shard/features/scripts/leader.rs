@@ -11,7 +11,7 @@ use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::run::any_command;
 use piccolo_command::script::ScriptingState;
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::{Era, Slot, Term, Version};
+use piccolo_schema::ids::{Era, Term, Version};
 use piccolo_schema::shard_message::code::Revision;
 use piccolo_schema::time::Moment;
 
@@ -19,7 +19,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::features::leader::Replicas;
 use crate::shard::mesh::work::{RequestingShard, SlotWorkRequest};
-use crate::shard::protocol::{Kind, with_args};
+use crate::shard::protocol::with_args;
 
 /// A shard's messages about leases, and the leases that it has granted.
 #[derive(Debug, Default)]

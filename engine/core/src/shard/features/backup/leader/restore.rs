@@ -45,8 +45,6 @@ pub(super) const RECORD_BYTES_MAX: usize = 3 * CHANGE_BYTES_MAX;
 
 pub(super) const MALFORMED_ERROR: &[u8] =
     b"-ERR the records are malformed, or do not fit their slot\r\n";
-const NEWER_EDIT_ERROR: &[u8] = b"-ERR a member of the cluster cannot read the changes in this \
-    backup: restore it with the version of piccolo that the backed up nodes ran\r\n";
 const LOCKED_ERROR: &[u8] = b"-TRYAGAIN a transaction or another restore has locked a slot\r\n";
 pub(super) const FULL_ERROR: &[u8] = b"-OOM a node has reached its memory limit\r\n";
 pub(super) const EVICTED_ERROR: &[u8] =
@@ -207,9 +205,6 @@ pub(super) fn whole_record_bytes(
     while let Ok(Some((database, record))) = records::take_next(&mut rest) {
         if !is_in_slot(&context.locator, slot, database, &record) {
             return Err(MALFORMED_ERROR);
-        }
-        if !context.members.supports(record.required_features()) {
-            return Err(NEWER_EDIT_ERROR);
         }
     }
     if rest.len() <= rest_bytes_max { Ok(bytes.len() - rest.len()) } else { Err(MALFORMED_ERROR) }

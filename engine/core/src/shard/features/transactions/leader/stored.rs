@@ -25,7 +25,6 @@ use smallvec::SmallVec;
 use super::hidden_keys::HiddenKey;
 use super::locks::{Decision, EmptyIntent, LockHolder, Locks};
 use crate::shard::context::Context;
-use crate::shard::features::leader::Replicas;
 use crate::shard::protocol::step::AttemptId;
 use crate::shard::replicas::locks::SlotLocks;
 use crate::shard::replicas::system_keys::{
