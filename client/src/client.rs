@@ -107,7 +107,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Selects the database of all later calls. A node without multiple databases refuses them.
+    /// Selects the database of all later calls.
     pub fn select(&mut self, database: Database) {
         self.database = database;
     }
@@ -408,13 +408,13 @@ impl Client {
     fn ensure_link(&mut self, address: &str) -> Result<(), Error> {
         if let Some(link) = self.links.get_mut(address)
             && link.is_open()
-            && link.select(self.database).is_ok()
         {
+            link.conversation.select(self.database);
             return Ok(());
         }
         self.links.remove(address);
         let mut link = Link::open(address, &self.settings)?;
-        link.select(self.database)?;
+        link.conversation.select(self.database);
         self.links.insert(address.to_owned(), link);
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use piccolo_resp::client::{Cause, ServerError};
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{DATABASES, FLAT_READS};
+use piccolo_schema::features::FLAT_READS;
 use piccolo_schema::framing;
 use piccolo_schema::identity::Identity;
 use piccolo_schema::ids::ClusterId;
@@ -16,7 +16,7 @@ use piccolo_schema::limits::{
     FRAME_BYTES_MAX, HELLO_BYTES_MAX, KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX,
 };
 
-use crate::greeting::{Greeting, is_named_user, require_users};
+use crate::greeting::Greeting;
 
 /// The maximum number of requests in flight. A node has the same limit per connection.
 pub const UNANSWERED_MAX: usize = 4096;
@@ -132,15 +132,12 @@ pub struct Conversation {
     /// What the node has reported about itself; `None` until the handshake is complete.
     host: Option<Host>,
     cluster_name: Option<String>,
-    node_supports_databases: bool,
     /// The queued requests that are not yet encoded into `outbox`.
     batch: RequestBatch,
     /// The encoded handshake and requests, of which the first `outbox_sent_bytes` are sent.
     outbox: Vec<u8>,
     /// Bytes of the outbox that are sent.
     outbox_sent_bytes: usize,
-    /// The length of a hello that names a user, until the node has accepted it.
-    unconfirmed_hello_bytes: Option<usize>,
     /// The total number of bytes sent on the connection.
     total_sent_bytes: u64,
     /// The unsent bytes of a value that the caller sends itself.
@@ -184,18 +181,13 @@ impl Conversation {
     }
 
     /// As [`Self::new`], and logs in as an ACL user; empty for the default user.
-    ///
-    /// Queued requests enter the [output](Self::output) only after the welcome, because a node
-    /// without users would run them as the default user. Such a node breaks the conversation.
     pub fn for_user(user: &[u8], greeting: Greeting) -> Self {
         let delivers_values_in_chunks = greeting.pieces;
         let outbox = greeting.hello(user, FLAT_READS);
         Self {
-            unconfirmed_hello_bytes: is_named_user(user).then_some(outbox.len()),
             delivers_values_in_chunks,
             host: None,
             cluster_name: None,
-            node_supports_databases: false,
             batch: RequestBatch::default(),
             outbox,
             outbox_sent_bytes: 0,
@@ -222,15 +214,10 @@ impl Conversation {
         Some(Identity::Node { cluster, cluster_name: self.cluster_name.clone() })
     }
 
-    /// Selects the database of later requests. Returns false and changes nothing, unless it is
-    /// database 0 or the node's welcome has advertised multiple databases.
-    #[must_use]
+    /// Selects the database of later requests. Always returns true.
     pub fn select(&mut self, database: Database) -> bool {
-        let is_there = self.node_supports_databases || database == Database::FIRST;
-        if is_there {
-            self.batch.select(database);
-        }
-        is_there
+        self.batch.select(database);
+        true
     }
 
     /// Requests that wait for their answers.
@@ -307,11 +294,7 @@ impl Conversation {
     /// all available requests first.
     pub fn output(&mut self) -> &[u8] {
         self.batch.write(&mut self.outbox);
-        let output = &self.outbox[self.outbox_sent_bytes..];
-        match self.unconfirmed_hello_bytes {
-            Some(bytes) => &output[..bytes.saturating_sub(self.total_sent_bytes as usize)],
-            None => output,
-        }
+        &self.outbox[self.outbox_sent_bytes..]
     }
 
     /// Reports that `bytes` bytes of the output were sent. Panics if that is more than was queued.
@@ -328,7 +311,7 @@ impl Conversation {
 
     /// Bytes of a value that the caller has to send itself, once the output is sent.
     pub fn value_owing(&self) -> u64 {
-        if self.unconfirmed_hello_bytes.is_some() { 0 } else { self.value_bytes_unsent }
+        self.value_bytes_unsent
     }
 
     /// Reports that `bytes` bytes of that value were sent. Panics if that is more than was left.
@@ -473,16 +456,11 @@ impl Conversation {
                 if !(PROTOCOL.0..=PROTOCOL.1).contains(&welcome.protocol) {
                     return Err(Broken::OutOfPlace("an unsupported protocol version"));
                 }
-                if self.unconfirmed_hello_bytes.is_some() {
-                    require_users(&welcome)?;
-                    self.unconfirmed_hello_bytes = None;
-                }
                 self.host = Some(Host {
                     node: welcome.node.to_owned(),
                     cluster: welcome.cluster,
                     value_bytes_max: (welcome.value_bytes_max as usize).min(VALUE_BYTES_MAX),
                 });
-                self.node_supports_databases = welcome.features & DATABASES != 0;
                 if welcome.features & FLAT_READS != 0 {
                     self.batch.allow_flat();
                 }
@@ -561,14 +539,10 @@ mod tests {
     use proptest::prelude::*;
 
     fn welcome() -> Vec<u8> {
-        welcome_with(0)
-    }
-
-    fn welcome_with(features: u64) -> Vec<u8> {
         let mut buffer = Vec::new();
         let cluster = ClusterId(5);
         let welcome =
-            Welcome { protocol: 1, features, cluster, node: "a", value_bytes_max: 1 << 20 };
+            Welcome { protocol: 1, features: 0, cluster, node: "a", value_bytes_max: 1 << 20 };
         kv::write_welcome(&welcome, &mut buffer);
         buffer
     }
@@ -720,17 +694,10 @@ mod tests {
     }
 
     #[test]
-    fn the_requests_of_a_user_are_sent_only_to_a_node_that_has_users() {
-        for (features, has_users) in [(0, false), (piccolo_schema::features::USERS, true)] {
-            let mut conversation = Conversation::for_user(b"alice", Greeting::default());
-            conversation.ask(b"k", Op::Increment(1)).unwrap();
-            let hello = conversation.output().to_vec();
-            assert_eq!(kv::read_hello_user(&hello[kv::PREFACE.len()..]).unwrap(), b"alice");
-            conversation.sent(hello.len());
-            assert_eq!(conversation.lost().collect::<Vec<_>>(), [(1, false)]);
-            assert_eq!(conversation.received(&welcome_with(features), |_| ()).is_ok(), has_users);
-            assert_eq!(conversation.output().is_empty(), !has_users);
-        }
+    fn the_hello_names_the_user() {
+        let mut conversation = Conversation::for_user(b"alice", Greeting::default());
+        let hello = &conversation.output()[kv::PREFACE.len()..];
+        assert_eq!(kv::read_hello_user(hello).unwrap(), b"alice");
     }
 
     #[test]

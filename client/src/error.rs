@@ -80,7 +80,7 @@ impl Error {
     /// virtual machine is paused. Nor is it enough after a blocking pop, or a change of users,
     /// settings or function libraries. See `docs/applications/retries.md`.
     pub fn may_execute_later(&self) -> bool {
-        // The released variant cannot gain a field, but a node's reply keeps its error code.
+        // Only the text of a node's reply starts with the error code.
         let Self::Unknown { detail } = self else { return false };
         ServerError::of(detail) != ServerError::OutcomeUnknown
     }
@@ -91,11 +91,6 @@ impl Error {
 
     pub(crate) fn unreachable(address: &str, error: &std::io::Error) -> Self {
         Self::Unreachable { detail: format!("{address}: {error}") }
-    }
-
-    pub(crate) fn only_first_database(address: &str) -> Self {
-        let detail = format!("{address} runs a version that supports only database 0");
-        Self::Refused { reason: Reason::Malformed, detail }
     }
 
     /// The error for calls that the node at `address` cannot have executed when its connection

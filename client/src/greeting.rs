@@ -1,10 +1,7 @@
 //! The client's side of the handshake.
 
-use piccolo_schema::features::USERS;
-use piccolo_schema::kv::{self, Hello, PREFACE, PROTOCOL, Reason, Welcome};
+use piccolo_schema::kv::{self, Hello, PREFACE, PROTOCOL};
 use piccolo_schema::limits::HELLO_BYTES_MAX;
-
-use crate::conversation::Broken;
 
 /// The handshake options of a connection, and how it delivers long values.
 #[derive(Clone, Default)]
@@ -45,18 +42,4 @@ impl Greeting {
     pub(crate) fn visible_name(&self) -> String {
         self.name.chars().filter(char::is_ascii_graphic).take(64).collect()
     }
-}
-
-/// Whether `user` differs from the default user, which every node has.
-pub(crate) fn is_named_user(user: &[u8]) -> bool {
-    !matches!(user, b"" | b"default")
-}
-
-/// Fails if the node has ignored the user in the hello, and would serve the default user instead.
-pub(crate) fn require_users(welcome: &Welcome<'_>) -> Result<(), Broken> {
-    if welcome.features & USERS != 0 {
-        return Ok(());
-    }
-    let detail = format!("node {} runs a version without users: upgrade it", welcome.node);
-    Err(Broken::Refused { reason: Reason::Unauthorised, detail })
 }

@@ -2,7 +2,6 @@
 
 use std::io::{self, Read, Write};
 
-use piccolo_schema::database::Database;
 use piccolo_schema::identity::Identity;
 use piccolo_schema::ids::ClusterId;
 
@@ -83,14 +82,6 @@ impl Link {
                 .and_then(|()| link.receive(|_| ()))
                 .map_err(|error| error.into_error(address))?;
         }
-    }
-
-    /// Selects the database of later requests.
-    pub(crate) fn select(&mut self, database: Database) -> Result<(), Error> {
-        if self.conversation.select(database) {
-            return Ok(());
-        }
-        Err(Error::only_first_database(&self.address))
     }
 
     /// Makes the next [`Self::is_open`] check the socket again.

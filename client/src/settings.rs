@@ -7,7 +7,7 @@ use piccolo_schema::identity::Identity;
 use piccolo_schema::ids::ClusterId;
 
 use crate::error::Error;
-use crate::greeting::{Greeting, is_named_user};
+use crate::greeting::Greeting;
 use crate::guard::ClusterGuard;
 use crate::transport::{Stream, Transport};
 
@@ -126,7 +126,7 @@ impl Settings {
 
     /// Authenticates and names a RESP connection.
     pub(crate) fn login(&self) -> Handshake {
-        let user = is_named_user(&self.user).then_some(&self.user[..]);
+        let user = Some(&self.user[..]).filter(|user| !matches!(*user, b"" | b"default"));
         let name = self.greeting().visible_name();
         Handshake::login(user, &self.options.password, Some(name.as_bytes()))
     }

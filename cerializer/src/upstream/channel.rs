@@ -241,7 +241,7 @@ impl Channel {
 
 impl ChannelState {
     /// Selects the key's database and adds the request to the next frame. Fails if the connection
-    /// has failed or is full, the request is too long, or the node lacks that database.
+    /// has failed or is full, or the request is too long.
     #[expect(clippy::inline_always, reason = "moving the request costs more than encoding it")]
     #[inline(always)]
     fn encode_request(&mut self, key: Key<'_>, op: Op<'_>) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use piccolo_client::{Broken, Conversation, Event, Unasked};
-use piccolo_schema::kv::{Op, Reason};
+use piccolo_schema::kv::Op;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -122,11 +122,7 @@ pub(super) fn queue_request(
     key: Key<'_>,
     op: Op<'_>,
 ) -> Result<(), Failure> {
-    // A node without database support would treat any database as 0.
-    if !conversation.select(key.database) {
-        let detail = "it supports only database 0: upgrade every node first".to_owned();
-        return Err(Failure::Refused { reason: Reason::Malformed, detail });
-    }
+    conversation.select(key.database);
     match conversation.ask(key.name, op) {
         Ok(_) => Ok(()),
         Err(Unasked::Full { requests, .. }) => Err(Failure::Full { waiting: requests }),

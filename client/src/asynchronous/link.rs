@@ -1,7 +1,7 @@
 //! A native connection that tasks share. Callers only queue whole requests, and the link's own
 //! task does all I/O, so canceling a caller cannot leave a request or a reply in part.
 //!
-//! Redis commands use pooled connections: here they would delay other calls, and fail on old nodes.
+//! Redis commands use pooled connections: here they would delay other calls.
 
 mod driver;
 
@@ -115,9 +115,7 @@ impl Link {
         if queue.is_socket_full {
             return Ok(None);
         }
-        if !queue.conversation.select(database) {
-            return Err(Error::only_first_database(&self.shared.address));
-        }
+        queue.conversation.select(database);
         match queue.conversation.ask(call.key, call.op) {
             Ok(_) => queue.callers.push_back(Caller { is_write: call.is_write(), result }),
             Err(Unasked::Full { .. } | Unasked::Owing { .. }) => return Ok(None),

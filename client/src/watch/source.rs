@@ -10,7 +10,7 @@ use piccolo_schema::watch::{POLL_WAIT_MAX, Poll};
 
 use super::watcher::ROUND;
 use crate::conversation::{Broken, parse_resp_refusal};
-use crate::greeting::{Greeting, is_named_user, require_users};
+use crate::greeting::Greeting;
 
 /// The number of rounds within which a healthy node replies.
 const SILENT_ROUNDS_UNTIL_LAGGING: u32 = 5;
@@ -49,7 +49,6 @@ pub(super) struct PolledNode {
     replied_shard_count: u16,
     /// Whether a shard's reply to the last poll left changes unsent.
     has_more_changes: bool,
-    has_named_user: bool,
 }
 
 /// Omits the buffers, because the hello in the outbox holds the password.
@@ -61,12 +60,7 @@ impl std::fmt::Debug for PolledNode {
 
 impl PolledNode {
     pub(super) fn new(user: &[u8], greeting: Greeting, next_poll_request: Poll) -> Self {
-        Self {
-            outbox: greeting.hello(user, WATCHING),
-            has_named_user: is_named_user(user),
-            next_poll_request,
-            ..Self::default()
-        }
+        Self { outbox: greeting.hello(user, WATCHING), next_poll_request, ..Self::default() }
     }
 
     /// Whether the node may have many unsent steps.
@@ -109,7 +103,7 @@ impl PolledNode {
             if let Some(identity) = read_identity(&frame)? {
                 self.cluster = Some(admit(&identity)?);
             }
-            check_handshake_reply(&frame, self.has_named_user)?;
+            check_handshake_reply(&frame)?;
             self.is_poll_due = true;
         }
         Ok(None)
@@ -143,20 +137,14 @@ fn read_identity(frame: &[u8]) -> Result<Option<Identity>, Broken> {
     Ok(cluster.map(|cluster| Identity::Node { cluster, cluster_name }))
 }
 
-/// Accepts only a welcome from a node that can be watched and has joined a cluster.
-fn check_handshake_reply(frame: &[u8], has_named_user: bool) -> Result<(), Broken> {
+/// Accepts only a welcome from a node that has joined a cluster.
+fn check_handshake_reply(frame: &[u8]) -> Result<(), Broken> {
     let refused = |reason, detail: &str| Err(Broken::Refused { reason, detail: detail.to_owned() });
     let mut outcome = Err(Broken::OutOfPlace("an unexpected handshake message"));
     kv::read(frame, |item| match item {
-        Item::Welcome(welcome) if welcome.features & WATCHING == 0 => {
-            let node = welcome.node;
-            let detail = format!("node {node} runs a version that cannot be watched: upgrade it");
-            outcome = refused(Reason::Malformed, &detail);
-        }
         Item::Welcome(welcome) if !welcome.cluster.is_some() => {
             outcome = refused(Reason::NotServed, "the node has not joined a cluster yet");
         }
-        Item::Welcome(welcome) if has_named_user => outcome = require_users(&welcome),
         Item::Welcome(_) => outcome = Ok(()),
         Item::Refuse(refusal) => outcome = refused(refusal.reason, refusal.detail),
         _ => {}

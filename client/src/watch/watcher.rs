@@ -179,7 +179,7 @@ impl Watcher {
     ///
     /// # Errors
     ///
-    /// The watch has failed: a member refuses, cannot be watched, or was unreachable for 10 s.
+    /// The watch has failed: a member refuses, or was unreachable for 10 s.
     pub fn next_notice(&mut self) -> Result<Option<Notice>, Error> {
         match (self.reorder_buffer.notices.pop_front(), &self.fatal_error) {
             (None, Some(failure)) => Err(failure.clone()),
@@ -335,9 +335,6 @@ impl Watcher {
 
 #[cfg(test)]
 mod tests {
-    use piccolo_schema::features::DATABASES;
-    use piccolo_schema::kv::{Welcome, write_welcome};
-
     use super::*;
 
     /// The node at "a" reports `members` members in each of `rounds` rounds.
@@ -368,15 +365,5 @@ mod tests {
             receive_members(&mut watcher, members, UNREACHABLE_ROUNDS_UNTIL_FAILURE);
             assert_eq!(watcher.next_notice().is_err(), fails);
         }
-    }
-
-    #[test]
-    fn a_member_of_an_older_version_fails_the_watch_and_is_named() {
-        let (mut watcher, mut frame) = (joined(), Vec::new());
-        let (features, cluster) = (DATABASES, ClusterId(7));
-        let welcome = Welcome { protocol: 1, features, cluster, node: "old", value_bytes_max: 1 };
-        write_welcome(&welcome, &mut frame);
-        watcher.received("b", &frame);
-        assert!(watcher.next_notice().unwrap_err().to_string().contains("node old runs a version"));
     }
 }
