@@ -88,7 +88,7 @@ pub(super) fn permission_problem(replies: &[u8]) -> Option<Problem> {
 }
 
 /// The problem for an error reply to `PUBLISH` or `SUBSCRIBE`. Their arguments are validated, so an
-/// error without a specific code is the cluster's, such as a member that is too old.
+/// error without a specific code is the cluster's.
 pub(super) fn problem_from_pubsub_error(why: &[u8]) -> Problem {
     problem_from_error_reply(why, Kind::BadGateway)
 }

@@ -148,7 +148,7 @@ fn a_stalled_value_is_cut_off_after_the_body_timeout() {
     assert!(text(&all).contains("content-length: 100000\r\n"));
 }
 
-/// Released clients may rely on the 200, although a shorter `put` gets 201 or 204.
+/// Clients may rely on the 200, although a shorter `put` gets 201 or 204.
 #[test]
 fn a_batch_put_above_1_mib_of_json_gets_200() {
     let running = Running::start(fake::start(), &[]);

@@ -55,7 +55,7 @@ fn tags_differ_for_caching_but_either_allows_a_write() {
         let (_, head, _) = running.request("GET", "/v1/kv/k", accept, b"");
         tag(&head).to_owned()
     });
-    assert_eq!(as_is.len(), 18, "as clients of every version hold it: {as_is}");
+    assert_eq!(as_is.len(), 18, "as clients hold it: {as_is}");
     let send = |known: &str, accept: &str| {
         let headers = format!("If-None-Match: , {known}\r\n{accept}");
         running.request("GET", "/v1/kv/k", &headers, b"").0

@@ -1,6 +1,6 @@
 //! Reads the expiry times of the hash fields that an export writes.
 
-use piccolo_resp::client::{Cause, ServerError};
+use piccolo_resp::client::ServerError;
 
 use super::Export;
 use super::collections::with_key;
@@ -43,16 +43,12 @@ impl Export {
         command.extend(fields.iter().map(|[name, _]| name));
         let reservation = &mut self.service.admission.empty_memory_reservation();
         let reply = self.read_with_retry(key, &Commands::of(&command), reservation).await?;
-        // A node without the command holds no such fields. A cluster with one old member refuses
-        // the command too, but may hold them.
-        match ServerError::of_reply(&reply) {
-            Some(ServerError::Generic(Cause::UnknownCommand)) => return Ok(None),
-            Some(ServerError::Generic(_) | ServerError::NoPermission { .. })
-                if !self.has_expiring_fields(key).await? =>
-            {
-                return Ok(None);
-            }
-            _ => {}
+        // A refusal, as for a user who may not run the command, matters only if a field expires.
+        let error = ServerError::of_reply(&reply);
+        if matches!(error, Some(ServerError::Generic(_) | ServerError::NoPermission { .. }))
+            && !self.has_expiring_fields(key).await?
+        {
+            return Ok(None);
         }
         let times: Vec<_> = resp::integers(&fail_on_error_reply(reply)?).collect();
         if times.len() != fields.len() {

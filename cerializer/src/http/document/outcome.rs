@@ -1,7 +1,7 @@
 //! The replies and errors of the `PICCOLO.JSON.*` commands.
 
 use bytes::Bytes;
-use piccolo_resp::client::{Cause, DocumentError, ServerError, error_text};
+use piccolo_resp::client::{DocumentError, ServerError, error_text};
 
 use crate::http::problem::{Kind, Problem, Subkind};
 use crate::resp::Token::{Array, Bulk, Integer, Null};
@@ -57,7 +57,11 @@ impl Written {
 pub(crate) fn problem(reply: &[u8], body_offset: usize) -> Option<Problem> {
     let text = error_text(reply)?;
     let Some((error, message)) = DocumentError::parse(text) else {
-        return problem_for_common_error(ServerError::of(text));
+        let detail = "the key is not a JSON document: use the path of its type, such as /v1/kv for \
+                      a string, or replace it with a PUT without a pointer, if you may also run \
+                      DEL";
+        let is_wrong_type = ServerError::of(text) == ServerError::WrongType;
+        return is_wrong_type.then(|| Problem::new(Kind::WrongType, detail));
     };
     let detail = String::from_utf8_lossy(message);
     Some(match error {
@@ -74,20 +78,4 @@ pub(crate) fn problem(reply: &[u8], body_offset: usize) -> Option<Problem> {
         DocumentError::OverLimit => Problem::new(Kind::BodyTooLarge, detail),
         _ => Problem::bad_request(detail),
     })
-}
-
-fn problem_for_common_error(error: ServerError) -> Option<Problem> {
-    match error {
-        ServerError::WrongType => Some(Problem::new(
-            Kind::WrongType,
-            "the key is not a JSON document: use the path of its type, such as /v1/kv for a \
-             string, or replace it with a PUT without a pointer, if you may also run DEL",
-        )),
-        ServerError::Generic(Cause::UnknownCommand | Cause::MemberTooOld) => Some(Problem::new(
-            Kind::BadGateway,
-            "a node runs a release without JSON documents: upgrade every node, and remove any \
-             --compatible-with",
-        )),
-        _ => None,
-    }
 }

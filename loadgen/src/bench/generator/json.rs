@@ -93,9 +93,7 @@ pub(crate) fn check_target(plan: &Plan, mix: JsonMix, slots: &SlotMap) -> Result
     let reply = plan.query(leader, &[b"JSON.GET", key, path.as_bytes()])?;
     match error_text(&reply) {
         Some(why) if ServerError::of(&why) == ServerError::Generic(Cause::UnknownCommand) => {
-            Err(format!(
-                "{target} has no JSON commands: use Piccolo 0.5 or later, or load a JSON module"
-            ))
+            Err(format!("{target} has no JSON commands: use Piccolo, or load a JSON module"))
         }
         _ if !mix.needs_documents() => Ok(()),
         Some(why) => Err(describe_mistake("json.get", why.as_bytes())
