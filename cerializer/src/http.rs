@@ -2,7 +2,6 @@
 //! responses.
 //!
 //! * [`route`]: routing, and the key in a path.
-//! * [`resource`]: the routes, and the paths of channels, collections and documents.
 //! * [`percent`]: the percent-encoding of URLs.
 //! * [`query`]: query parameters.
 //! * [`ttl`]: times to live, such as `60s`.
@@ -54,7 +53,6 @@ pub mod problem;
 pub mod query;
 pub mod range;
 pub mod reply;
-pub mod resource;
 pub mod route;
 pub mod tag;
 pub mod ttl;

@@ -10,7 +10,7 @@ use crate::credentials::{Credentials, is_basic};
 use crate::http::cors::Origins;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::Reply;
-use crate::http::resource::Resource;
+use crate::http::route::Route;
 use crate::http::{bearer, host, query};
 
 /// The tokens and the allowed origins.
@@ -54,7 +54,9 @@ impl AccessPolicy {
             }
             Some(_) if self.has_read_token(request) => {
                 let detail = "this token allows only GET and HEAD";
-                if request.method().is_safe() || is_upstash_subscription(request) {
+                if request.method().is_safe()
+                    || Route::of(request.uri().path()).is_upstash_subscription()
+                {
                     Ok(None)
                 } else {
                     Err(Problem::new(Kind::Forbidden, detail))
@@ -160,14 +162,6 @@ pub(super) fn offer_basic(reply: &mut Reply) {
     reply.headers_mut().append(WWW_AUTHENTICATE, challenge);
 }
 
-/// It only reads, although its method is POST.
-fn is_upstash_subscription<B>(request: &Request<B>) -> bool {
-    matches!(
-        Resource::of(request.uri().path()),
-        Resource::UpstashChannels | Resource::UpstashPatterns
-    )
-}
-
 fn is_event_stream<B>(request: &Request<B>) -> bool {
-    Resource::of(request.uri().path()).is_event_stream()
+    Route::of(request.uri().path()).is_event_stream()
 }

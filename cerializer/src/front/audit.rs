@@ -9,7 +9,7 @@ use piccolo_http::query::parameter_values;
 use piccolo_program::audit;
 
 use crate::http::reply::Reply;
-use crate::http::resource::Resource;
+use crate::http::route::Route;
 
 const LOGIN_FAILED: &str = "auth-failed";
 pub(super) const DENIED: &str = "denied";
@@ -42,12 +42,7 @@ pub(super) fn record(
     user: &[u8],
     client: SocketAddr,
     method: &Method,
-    resource: Resource,
+    route: Route,
 ) {
-    audit::record_refusal(
-        event,
-        user,
-        client,
-        format!("{method} {}", resource.template()).as_bytes(),
-    );
+    audit::record_refusal(event, user, client, format!("{method} {}", route.template()).as_bytes());
 }

@@ -98,7 +98,7 @@ impl Export {
                     user,
                     self.activity.client,
                     &Method::GET,
-                    route::Route::Bulk.into(),
+                    route::Route::Bulk,
                 );
             } else {
                 tracing::warn!("export aborted: {}", problem.detail);

@@ -13,7 +13,7 @@ use prometheus::{
 };
 
 use crate::http::event::Reset;
-use crate::http::resource::Resource;
+use crate::http::route::Route;
 use crate::upstream::answer::Failure;
 use crate::upstream::cluster::Cluster;
 
@@ -28,7 +28,7 @@ const HTTP_METHOD_LABELS: [&str; 8] =
     ["GET", "HEAD", "PUT", "DELETE", "POST", "PATCH", "OPTIONS", "other"];
 
 /// The index into `HTTP_METHOD_LABELS`, the route and the status code.
-type RequestLabels = (usize, Resource, u16);
+type RequestLabels = (usize, Route, u16);
 
 /// All Prometheus metrics of cerializer, and the registry that `/metrics` is rendered from.
 #[derive(Debug)]
@@ -108,14 +108,7 @@ impl Metrics {
     }
 
     /// Records a finished request in the request counter and the duration histogram.
-    pub fn count(
-        &self,
-        method: &Method,
-        route: impl Into<Resource>,
-        status: StatusCode,
-        took: Duration,
-    ) {
-        let route = route.into();
+    pub fn count(&self, method: &Method, route: Route, status: StatusCode, took: Duration) {
         let method = HTTP_METHOD_LABELS.iter().position(|name| *name == method.as_str());
         let method = method.unwrap_or(HTTP_METHOD_LABELS.len() - 1);
         let mut cached = self.cached_series.borrow_mut();

@@ -25,7 +25,6 @@ use crate::config::{Config, Security};
 use crate::credentials::Credentials;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
-use crate::http::resource::Resource;
 use crate::http::route::Route;
 use crate::http::upstash::Shape;
 use crate::http::{cors, head, host, openapi, query};
@@ -147,19 +146,19 @@ impl Service {
         let SharedState { access, metrics, .. } = &*self.shared;
         let started_at = stopwatch();
         let _in_flight = metrics.begin();
-        let resource = Resource::of(request.uri().path());
+        let route = Route::of(request.uri().path());
         let (method, client) = (request.method().clone(), request.body().client());
         let origin = access.origins.allowed(&request);
         let (mut user, mut offers_basic, mut is_audited) = (Vec::new(), false, true);
-        let result = match self.admit(resource, &request) {
-            Ok(Admitted::AsGateway) => self.dispatch(resource, request).await,
+        let result = match self.admit(route, &request) {
+            Ok(Admitted::AsGateway) => self.dispatch(route, request).await,
             Ok(Admitted::AsUser(credentials)) => {
                 offers_basic = access.offers_basic(&request);
-                let result = Box::pin(self.dispatch_as(&credentials, resource, request)).await;
+                let result = Box::pin(self.dispatch_as(&credentials, route, request)).await;
                 user = credentials.user;
                 result
             }
-            Ok(Admitted::Preflight) => Ok(cors::preflight_reply(&request, resource.allow())),
+            Ok(Admitted::Preflight) => Ok(cors::preflight_reply(&request, route.allow())),
             Err(problem) => {
                 offers_basic = access.offers_basic(&request);
                 is_audited = problem.kind != Kind::Unauthorised || audit::attempts_login(&request);
@@ -169,7 +168,7 @@ impl Service {
         let mut reply = match result {
             Ok(reply) => reply,
             // Upstash's libraries show only `error`, also for a path that is missing here.
-            Err(problem) if resource.takes_commands() || problem.kind == Kind::NoSuchPath => {
+            Err(problem) if route.takes_commands() || problem.kind == Kind::NoSuchPath => {
                 problem.with_error().reply()
             }
             Err(problem) => problem.reply(),
@@ -178,21 +177,21 @@ impl Service {
             offer_basic(&mut reply);
         }
         if let Some(event) = audit::event_of(&reply).filter(|_| is_audited) {
-            audit::record(event, &user, client, &method, resource);
+            audit::record(event, &user, client, &method, route);
         }
         access.origins.grant(origin, &mut reply);
         let took = stopwatch().saturating_sub(started_at);
-        metrics.count(&method, resource, reply.status(), took);
+        metrics.count(&method, route, reply.status(), took);
         reply
     }
 
     /// Validates the head, and authorizes the request unless its route is open.
-    fn admit(&self, resource: Resource, request: &Request<Inbound>) -> Result<Admitted, Problem> {
+    fn admit(&self, route: Route, request: &Request<Inbound>) -> Result<Admitted, Problem> {
         head::check(request)?;
         if cors::is_preflight(request) {
             return self.shared.access.origins.check(request).map(|()| Admitted::Preflight);
         }
-        if resource.is_open(request.method()) {
+        if route.is_open(request.method()) {
             return Ok(Admitted::AsGateway);
         }
         Ok(self.shared.access.authorize(request)?.map_or(Admitted::AsGateway, Admitted::AsUser))
@@ -202,22 +201,12 @@ impl Service {
     /// large as the largest branch.
     pub(super) async fn dispatch(
         self: &Rc<Self>,
-        resource: Resource,
+        route: Route,
         request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
-        let Resource::Route(route) = resource else {
-            return match resource.collection_kind() {
-                Some(kind) => Box::pin(self.dispatch_collection(kind, request)).await,
-                None if resource == Resource::Document => {
-                    Box::pin(self.dispatch_document(request)).await
-                }
-                None if resource == Resource::ShortOpenApi => match *request.method() {
-                    Method::GET | Method::HEAD => Ok(openapi::short_document()),
-                    _ => Err(Problem::method_not_allowed(resource.allow())),
-                },
-                None => Box::pin(self.dispatch_channels(resource, request)).await,
-            };
-        };
+        if let Some(kind) = route.collection_kind() {
+            return Box::pin(self.dispatch_collection(kind, request)).await;
+        }
         let method = request.method().clone();
         match (route, method) {
             (Route::None, _) => {
@@ -229,6 +218,10 @@ impl Service {
             (Route::Kv, Method::PUT) => self.put(request).await,
             (Route::Kv, Method::DELETE) => {
                 self.handle_delete(WriteRequest::parse(&request)?, request.uri().query()).await
+            }
+            (Route::Document, _) => Box::pin(self.dispatch_document(request)).await,
+            (Route::Channels, Method::GET | Method::HEAD) => {
+                Box::pin(self.subscribe(&request)).await
             }
             (route, Method::POST) => Box::pin(self.dispatch_post(route, request)).await,
             (Route::Bulk, Method::GET | Method::HEAD) => Box::pin(self.export(&request)).await,
@@ -245,22 +238,6 @@ impl Service {
         }
     }
 
-    /// Handles the Pub/Sub paths: POST to a channel publishes, and GET or HEAD subscribes.
-    async fn dispatch_channels(
-        &self,
-        resource: Resource,
-        request: Request<Inbound>,
-    ) -> Result<Reply, Problem> {
-        match (resource, request.method()) {
-            (Resource::Channel, &Method::POST) => self.publish(request).await,
-            (Resource::Channels, &Method::GET | &Method::HEAD) => self.subscribe(&request).await,
-            (Resource::UpstashChannels | Resource::UpstashPatterns, &Method::POST) => {
-                self.subscribe_as_upstash(request.uri()).await
-            }
-            _ => Err(Problem::method_not_allowed(resource.allow())),
-        }
-    }
-
     async fn dispatch_post(
         &self,
         route: Route,
@@ -273,6 +250,10 @@ impl Service {
             Route::Root | Route::Command => self.commands(Shape::Single, request).await,
             Route::Pipeline => self.commands(Shape::Pipeline, request).await,
             Route::Transaction => self.commands(Shape::Transaction, request).await,
+            Route::Channel => self.publish(request).await,
+            Route::UpstashChannels | Route::UpstashPatterns => {
+                self.subscribe_as_upstash(request.uri()).await
+            }
             _ => Err(Problem::method_not_allowed(route.allow())),
         }
     }
@@ -290,6 +271,7 @@ impl Service {
             Route::Metrics => Box::pin(self.metrics(headers)).await,
             Route::Live => Ok(whole(StatusCode::OK, "application/json", "{\"live\":true}\n")),
             Route::OpenApi => Ok(openapi::document()),
+            Route::ShortOpenApi => Ok(openapi::short_document()),
             Route::Docs | Route::Root => Ok(openapi::page()),
             Route::Ready if self.shared.stopping.get() => Err(Problem::new(Kind::Busy, "stopping")),
             Route::Ready if self.cluster.is_ready() => {

@@ -13,19 +13,19 @@ use crate::clock::stopwatch;
 use crate::credentials::Credentials;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::Reply;
-use crate::http::resource::Resource;
+use crate::http::route::Route;
 
 impl Service {
     /// Verifies `credentials`, and handles the request in their session.
     pub(super) async fn dispatch_as(
         &self,
         credentials: &Credentials,
-        resource: Resource,
+        route: Route,
         request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
         let sessions = &self.shared.sessions;
         let session = sessions.log_in(credentials, self).await?;
-        match session.service.dispatch(resource, request).await {
+        match session.service.dispatch(route, request).await {
             Ok(reply) => Ok(into_private(reply)),
             // The cause may be that the credentials have become invalid since the last check.
             Err(mut problem) if matches!(problem.kind, Kind::BadGateway | Kind::NoNode) => {

@@ -10,7 +10,7 @@ use super::event::{self, Reset};
 use super::problem::Problem;
 use super::query::{self, BadQuery};
 use super::upstash::events;
-use super::{percent, resource};
+use super::{percent, route};
 
 /// Maximum length of a message that is published or delivered over HTTP. As for an envelope, its
 /// JSON may be six times as long.
@@ -108,7 +108,7 @@ impl SubscribeQuery {
 
 /// The channel of `POST /v1/channels/NAME`: everything after the prefix, percent-decoded.
 pub(crate) fn name_in_path(path: &str) -> Result<Vec<u8>, Problem> {
-    let text = path.strip_prefix(resource::CHANNEL_PREFIX).unwrap_or_default();
+    let text = path.strip_prefix(route::CHANNEL_PREFIX).unwrap_or_default();
     let name = percent::decode(text.as_bytes()).map_err(|error| {
         Problem::bad_request(format!("the channel name is not percent-encoded: {error}"))
     })?;

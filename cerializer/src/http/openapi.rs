@@ -13,7 +13,6 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use serde_json::{Map, Value, json};
 
 use super::reply::{Reply, whole};
-use super::resource::Resource;
 use super::route::{self, Route};
 use super::{envelope, problem};
 
@@ -62,12 +61,11 @@ pub fn page() -> Reply {
 fn build_spec() -> Value {
     let mut spec: Value = toml::from_str(SPEC_TOML).expect("a test parses this constant");
     spec["info"]["version"] = env!("CARGO_PKG_VERSION").into();
-    for resource in Route::OF_DATABASES.map(Resource::from).into_iter().chain([Resource::Document])
-    {
-        let path = route::template_in_database(resource.template());
-        spec["paths"][path] = with_database_parameter(spec["paths"][resource.template()].clone());
+    for route in Route::OF_DATABASES {
+        let path = route::in_database(route);
+        spec["paths"][path] = with_database_parameter(spec["paths"][route.template()].clone());
     }
-    for (resource, kind) in Resource::COLLECTIONS {
+    for (route, kind) in Route::COLLECTIONS {
         // A generator crashes on a body whose schema is only a reference to an array.
         let is_alias = !spec["components"]["schemas"][format!("{kind:?}Input")]["$ref"].is_null();
         let source =
@@ -78,9 +76,8 @@ fn build_spec() -> Value {
         for method in ["put", "post"] {
             path[method]["requestBody"]["content"]["application/json"]["example"] = example.clone();
         }
-        spec["paths"][route::template_in_database(resource.template())] =
-            with_database_parameter(path.clone());
-        spec["paths"][resource.template()] = path;
+        spec["paths"][route::in_database(route)] = with_database_parameter(path.clone());
+        spec["paths"][route.template()] = path;
     }
     let command = json!({ "post": spec["paths"][Route::Root.template()]["post"] });
     spec["paths"][Route::Command.template()] = with_database_parameter(command);
@@ -160,20 +157,11 @@ mod tests {
     #[test]
     fn every_route_is_described_with_its_methods() {
         let paths = &build_spec()["paths"];
-        let resources = paths.as_object().unwrap().keys().map(|path| Resource::of(path));
-        let routes = Route::ALL.into_iter().filter(|route| *route != Route::None);
-        let served = routes.map(Resource::from).chain([
-            Resource::Channels,
-            Resource::Channel,
-            Resource::Document,
-            Resource::UpstashChannels,
-            Resource::UpstashPatterns,
-            Resource::ShortOpenApi,
-        ]);
-        let served = served.chain(Resource::COLLECTIONS.map(|(resource, _)| resource));
-        assert_eq!(resources.collect::<BTreeSet<_>>(), served.collect());
+        let described = paths.as_object().unwrap().keys().map(|path| Route::of(path));
+        let served = Route::ALL.into_iter().filter(|route| *route != Route::None);
+        assert_eq!(described.collect::<BTreeSet<_>>(), served.collect());
         for (path, item) in paths.as_object().unwrap() {
-            let route = Resource::of(path);
+            let route = Route::of(path);
             let names = item.as_object().unwrap().keys();
             let described: BTreeSet<_> =
                 names.filter(|name| *name != "parameters").cloned().collect();

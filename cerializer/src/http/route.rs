@@ -2,12 +2,16 @@
 
 use bytes::Bytes;
 use hyper::Method;
+use piccolo_schema::collection::Kind;
 use piccolo_schema::database::Database;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
 use super::percent::{self, BadPercent};
 use super::problem::{self, Problem};
 use crate::key::OwnedKey;
+
+/// The path of a channel, without the channel's name.
+pub(super) const CHANNEL_PREFIX: &str = "/v1/channels/";
 
 /// A path that is served.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -44,13 +48,33 @@ pub enum Route {
     OpenApi,
     /// `/docs`
     Docs,
+    /// `/v1/channels`: subscribes, and streams the messages as server-sent events.
+    Channels,
+    /// `/v1/channels/{name}`: publishes a message to one channel.
+    Channel,
+    /// `/v1/hash/{key}`
+    Hash,
+    /// `/v1/list/{key}`
+    List,
+    /// `/v1/set/{key}`
+    Set,
+    /// `/v1/zset/{key}`
+    SortedSet,
+    /// `/v1/json/{key}`
+    Document,
+    /// `/subscribe/{name}`: subscribes to channels, as Upstash's clients do.
+    UpstashChannels,
+    /// `/psubscribe/{name}`: the same for patterns.
+    UpstashPatterns,
+    /// `/openapi-short.json`
+    ShortOpenApi,
     /// Anything else.
     None,
 }
 
 impl Route {
     /// Every route.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 27] = [
         Self::Kv,
         Self::Keys,
         Self::Members,
@@ -67,11 +91,21 @@ impl Route {
         Self::Transaction,
         Self::OpenApi,
         Self::Docs,
+        Self::Channels,
+        Self::Channel,
+        Self::Hash,
+        Self::List,
+        Self::Set,
+        Self::SortedSet,
+        Self::Document,
+        Self::UpstashChannels,
+        Self::UpstashPatterns,
+        Self::ShortOpenApi,
         Self::None,
     ];
 
-    /// The routes that also exist [with a database prefix](in_database).
-    pub const OF_DATABASES: [Self; 7] = [
+    /// The routes that also exist [with a database prefix](in_database), beside the collections.
+    pub const OF_DATABASES: [Self; 8] = [
         Self::Kv,
         Self::Keys,
         Self::Batch,
@@ -79,6 +113,15 @@ impl Route {
         Self::Watch,
         Self::Pipeline,
         Self::Transaction,
+        Self::Document,
+    ];
+
+    /// The route of each type of collection.
+    pub(super) const COLLECTIONS: [(Self, Kind); 4] = [
+        (Self::Hash, Kind::Hash),
+        (Self::List, Kind::List),
+        (Self::Set, Kind::Set),
+        (Self::SortedSet, Kind::SortedSet),
     ];
 
     /// The route of `path`.
@@ -89,17 +132,35 @@ impl Route {
         if let Some(route) = Self::ALL.into_iter().find(|route| route.template() == path) {
             return route;
         }
+        let names_database = path.starts_with("/v1/db/");
         match split_database_from_path(path).unwrap_or_default().1 {
             "keys" => Self::Keys,
             "batch" => Self::Batch,
             "bulk" => Self::Bulk,
             "watch" => Self::Watch,
-            _ if !path.starts_with("/v1/db/") => Self::None,
-            "" => Self::Command,
-            "pipeline" => Self::Pipeline,
-            "multi-exec" => Self::Transaction,
-            _ => Self::None,
+            "" if names_database => Self::Command,
+            "pipeline" if names_database => Self::Pipeline,
+            "multi-exec" if names_database => Self::Transaction,
+            _ if path.starts_with(CHANNEL_PREFIX) => Self::Channel,
+            _ if path.starts_with("/subscribe/") => Self::UpstashChannels,
+            _ if path.starts_with("/psubscribe/") => Self::UpstashPatterns,
+            _ => Self::of_typed_path(path).unwrap_or(Self::None),
         }
+    }
+
+    fn of_typed_path(path: &str) -> Option<Self> {
+        let (named, ..) = split_typed_path(path)?;
+        if named == "json" {
+            return Some(Self::Document);
+        }
+        Self::COLLECTIONS
+            .into_iter()
+            .find_map(|(route, kind)| (kind.name() == named).then_some(route))
+    }
+
+    /// The type of collection that it serves, if any.
+    pub fn collection_kind(self) -> Option<Kind> {
+        Self::COLLECTIONS.into_iter().find_map(|(route, kind)| (route == self).then_some(kind))
     }
 
     /// The path with placeholders, which is also the metric label.
@@ -121,6 +182,16 @@ impl Route {
             Self::Transaction => "/multi-exec",
             Self::OpenApi => "/openapi.json",
             Self::Docs => "/docs",
+            Self::Channels => "/v1/channels",
+            Self::Channel => "/v1/channels/{name}",
+            Self::Hash => "/v1/hash/{key}",
+            Self::List => "/v1/list/{key}",
+            Self::Set => "/v1/set/{key}",
+            Self::SortedSet => "/v1/zset/{key}",
+            Self::Document => "/v1/json/{key}",
+            Self::UpstashChannels => "/subscribe/{name}",
+            Self::UpstashPatterns => "/psubscribe/{name}",
+            Self::ShortOpenApi => "/openapi-short.json",
             Self::None => "other",
         }
     }
@@ -128,22 +199,42 @@ impl Route {
     /// The methods it takes, as `Allow` lists them.
     pub fn allow(self) -> &'static str {
         match self {
-            Self::Kv => "GET, HEAD, PUT, DELETE, POST",
+            Self::Kv | Self::Hash | Self::List | Self::Set | Self::SortedSet => {
+                "GET, HEAD, PUT, DELETE, POST"
+            }
+            Self::Document => "GET, HEAD, PUT, DELETE, PATCH",
             Self::Bulk | Self::Root => "GET, HEAD, POST",
-            Self::Batch | Self::Command | Self::Pipeline | Self::Transaction => "POST",
+            Self::Batch
+            | Self::Command
+            | Self::Pipeline
+            | Self::Transaction
+            | Self::Channel
+            | Self::UpstashChannels
+            | Self::UpstashPatterns => "POST",
             _ => "GET, HEAD",
         }
     }
 
     /// Whether the route needs no token: the health checks and the documentation.
     pub fn is_open(self, method: &Method) -> bool {
-        matches!(self, Self::Live | Self::Ready | Self::OpenApi | Self::Docs)
+        matches!(self, Self::Live | Self::Ready | Self::OpenApi | Self::ShortOpenApi | Self::Docs)
             || (self == Self::Root && method.is_safe())
     }
 
     /// Whether the route belongs to the Upstash-compatible API.
     pub fn takes_commands(self) -> bool {
         matches!(self, Self::Root | Self::Command | Self::Pipeline | Self::Transaction)
+            || self.is_upstash_subscription()
+    }
+
+    /// Such a request only reads, although its method is POST.
+    pub fn is_upstash_subscription(self) -> bool {
+        matches!(self, Self::UpstashChannels | Self::UpstashPatterns)
+    }
+
+    /// Whether it responds with server-sent events.
+    pub fn is_event_stream(self) -> bool {
+        matches!(self, Self::Channels | Self::Watch)
     }
 }
 
@@ -179,13 +270,9 @@ fn parse_database(database: &str) -> Result<Database, BadKey> {
     database.parse::<u8>().ok().and_then(Database::new).ok_or(BadKey::Database)
 }
 
-/// The template of one of [`Route::OF_DATABASES`], with a database in it.
+/// The template of `route`, with a database in it.
 pub fn in_database(route: Route) -> String {
-    template_in_database(route.template())
-}
-
-pub(super) fn template_in_database(template: &str) -> String {
-    format!("{}{}", Route::Command.template(), template.trim_start_matches("/v1"))
+    format!("{}{}", Route::Command.template(), route.template().trim_start_matches("/v1"))
 }
 
 /// The database that `path` names, or else database 0.
@@ -206,7 +293,7 @@ fn split_kv_path(path: &str) -> Option<(&str, &str)> {
 }
 
 /// The type's name, and the undecoded database and key, of a path such as `/v1/hash/KEY`.
-pub(super) fn split_typed_path(path: &str) -> Option<(&str, &str, &str)> {
+fn split_typed_path(path: &str) -> Option<(&str, &str, &str)> {
     let (database, rest) = split_database_from_path(path)?;
     let (type_name, key) = rest.split_once('/').unwrap_or((rest, ""));
     Some((type_name, database, key))

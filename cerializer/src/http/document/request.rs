@@ -8,7 +8,7 @@ use piccolo_schema::kv::Expiry;
 
 use crate::http::condition::Conditions;
 use crate::http::problem::{Problem, Subkind};
-use crate::http::resource::Resource;
+use crate::http::route::Route;
 use crate::http::{head, operation, query};
 use crate::resp::Commands;
 
@@ -52,7 +52,7 @@ impl DocumentRequest {
                 let action = if is_put { Action::Put } else { patch_format(request.headers())? };
                 (action, query::parse(query, ["pointer", "ttl"])?)
             }
-            _ => return Err(Problem::method_not_allowed(Resource::Document.allow())),
+            _ => return Err(Problem::method_not_allowed(Route::Document.allow())),
         };
         let pointer = pointer.map(Cow::into_owned).unwrap_or_default();
         let expiry = match ttl.as_deref() {
