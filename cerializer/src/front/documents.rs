@@ -37,7 +37,10 @@ impl Service {
             }
             Action::Delete { allows_missing } => {
                 match self.write_document(key, &parsed.command(key.name, None), 0).await {
-                    Err(problem) if allows_missing && problem.kind == Kind::NoSuchKey => {
+                    Err(problem)
+                        if allows_missing
+                            && matches!(problem.kind, Kind::NoSuchKey | Kind::NoSuchValue) =>
+                    {
                         reply_to_missing(&parsed.conditions, &problem)
                     }
                     written => Ok(reply_to_write(&written?)),

@@ -3,7 +3,7 @@
 use piccolo_resp::client::{Cause, ServerError, abort_cause};
 use piccolo_schema::kv::Reason;
 
-use crate::http::problem::{Kind, Problem, Subkind};
+use crate::http::problem::{Kind, Problem};
 use crate::resp::{self, Token};
 use crate::upstream::answer::{Answer, Failure, is_permission_denied};
 
@@ -113,8 +113,8 @@ fn problem_from_error_reply(why: &[u8], default: Kind) -> Problem {
 fn busy_problem(why: &[u8]) -> Problem {
     let detail = String::from_utf8_lossy(why);
     match ServerError::of(why) {
-        ServerError::ReadOnly => Problem::of_subkind(Subkind::ReadOnly, detail),
-        ServerError::Disk => Problem::of_subkind(Subkind::DiskFault, detail),
+        ServerError::ReadOnly => Problem::new(Kind::ReadOnly, detail),
+        ServerError::Disk => Problem::new(Kind::DiskFault, detail),
         _ => Problem::new(Kind::Busy, detail),
     }
 }

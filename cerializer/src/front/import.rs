@@ -19,7 +19,7 @@ use crate::http::document::line::DocumentLine;
 use crate::http::envelope::json;
 use crate::http::json::BYTE_ORDER_MARK;
 use crate::http::operation::{Action, Operation};
-use crate::http::problem::{Kind, Problem, Subkind};
+use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
 use crate::http::{item, query, route};
 use crate::upstream::answer::Answer;
@@ -63,7 +63,7 @@ impl ImportedKeyCounts {
              overwrite them, or ?existing=keep to accept that",
             self.kept, self.imported
         );
-        Problem::of_subkind(Subkind::KeysExist, detail)
+        Problem::new(Kind::KeysExist, detail)
     }
 
     fn count_imported_key(&mut self, is_expired: bool) {

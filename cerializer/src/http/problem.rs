@@ -14,7 +14,7 @@ use super::tag;
 /// An error to report to the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
-    /// The problem type. A type that [`Kind`] lacks has the kind with its status.
+    /// The problem type.
     pub kind: Kind,
     /// What was found and what to do about it.
     pub detail: String,
@@ -26,8 +26,6 @@ pub struct Problem {
     value_bytes: u64,
     /// The line at which an import has stopped.
     line: Option<u64>,
-    /// The type that the client gets in place of `kind`.
-    subkind: Option<Subkind>,
     fault: Option<Fault>,
     /// Whether the detail is repeated in the member `error`.
     adds_upstash_error_field: bool,
@@ -66,7 +64,6 @@ impl Problem {
             allow: "",
             value_bytes: 0,
             line: None,
-            subkind: None,
             fault: None,
             adds_upstash_error_field: false,
             reported_by: Reporter::Gateway,
@@ -76,10 +73,6 @@ impl Problem {
     /// The problem for a node's `UNKNOWN`.
     pub(crate) fn unknown_at_node(detail: impl ToString) -> Self {
         Self { reported_by: Reporter::Node, ..Self::new(Kind::OutcomeUnknown, detail) }
-    }
-
-    pub(crate) fn of_subkind(subkind: Subkind, detail: impl ToString) -> Self {
-        Self { subkind: Some(subkind), ..Self::new(subkind.parts().0, detail) }
     }
 
     /// A malformed request.
@@ -154,7 +147,7 @@ impl Problem {
                 let length = HeaderValue::try_from(format!("bytes */{}", self.value_bytes));
                 headers.extend(length.map(|length| (CONTENT_RANGE, length)));
             }
-            _ if self.subkind == Some(Subkind::UnsupportedPatch) => {
+            Kind::UnsupportedPatch => {
                 headers.extend([accept_patch()]);
             }
             _ if status == StatusCode::SERVICE_UNAVAILABLE => {
@@ -191,11 +184,9 @@ impl Problem {
 
     fn to_problem_json(&self) -> ProblemJson<'_> {
         let (name, status) = self.kind.parts();
-        let (_, name, title) =
-            self.subkind.map_or((self.kind, name, self.kind.title()), Subkind::parts);
         ProblemJson {
             kind: format!("urn:piccolo:problem:{name}"),
-            title,
+            title: self.kind.title(),
             status: status.as_u16(),
             detail: &self.detail,
             outcome: (self.kind == Kind::OutcomeUnknown).then_some("unknown"),
@@ -214,7 +205,7 @@ impl From<BadQuery> for Problem {
     }
 }
 
-/// The main problem types. Each is `urn:piccolo:problem:` followed by its name.
+/// What went wrong. The problem type is `urn:piccolo:problem:` followed by the name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     /// An invalid parameter or header.
@@ -267,10 +258,22 @@ pub enum Kind {
     OutcomeUnknown,
     /// The cluster is full.
     OutOfMemory,
+    /// The pointer names no value in the document.
+    NoSuchValue,
+    /// A change does not apply to the document.
+    Conflict,
+    /// A PATCH has an unknown content type.
+    UnsupportedPatch,
+    /// An import has found keys that exist. It has the type of [`Self::Conflict`].
+    KeysExist,
+    /// The cluster is read-only. It has the type of [`Self::Busy`].
+    ReadOnly,
+    /// A disk accepts no writes. It has the type of [`Self::Busy`].
+    DiskFault,
 }
 
-/// Each kind with its name, status and title.
-const KINDS: [(Kind, &str, u16, &str); 25] = [
+/// Each kind with its name, status and title, in the order of the variants.
+const KINDS: [(Kind, &str, u16, &str); 31] = [
     (Kind::BadRequest, "bad-request", 400, "Invalid request"),
     (Kind::BadKey, "bad-key", 400, "Invalid key"),
     (Kind::Unauthorised, "unauthorised", 401, "Missing or wrong token"),
@@ -296,20 +299,15 @@ const KINDS: [(Kind, &str, u16, &str); 25] = [
     (Kind::Timeout, "timeout", 504, "Timed out waiting for a node"),
     (Kind::OutcomeUnknown, "outcome-unknown", 504, "The outcome is unknown"),
     (Kind::OutOfMemory, "out-of-memory", 507, "The cluster is out of memory"),
+    (Kind::NoSuchValue, "no-such-value", 404, "No value at the pointer"),
+    (Kind::Conflict, "conflict", 409, "The change does not fit the document"),
+    (Kind::UnsupportedPatch, "unsupported-patch", 415, "Unsupported patch format"),
+    (Kind::KeysExist, "conflict", 409, "Some keys already exist"),
+    (Kind::ReadOnly, "busy", 503, "Read-only"),
+    (Kind::DiskFault, "busy", 503, "A disk is full or failing"),
 ];
 
 impl Kind {
-    /// Every kind.
-    pub const ALL: [Self; 25] = {
-        let (mut all, mut index) = ([KINDS[0].0; _], 0);
-        while index < all.len() {
-            all[index] = KINDS[index].0;
-            assert!(all[index] as usize == index, "the table is in the order of the variants");
-            index += 1;
-        }
-        all
-    };
-
     /// The type's name and its HTTP status.
     pub fn parts(self) -> (&'static str, StatusCode) {
         let (_, name, status, _) = KINDS[self as usize];
@@ -317,48 +315,19 @@ impl Kind {
     }
 
     /// The short summary in the member `title`.
-    pub fn title(self) -> &'static str {
+    fn title(self) -> &'static str {
         KINDS[self as usize].3
     }
 }
 
-/// The problem types that [`Kind`], an exhaustive enum of a released API, lacks.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Subkind {
-    NoSuchValue,
-    Conflict,
-    UnsupportedPatch,
-    /// It has the type `conflict`, and only a title of its own.
-    KeysExist,
-    /// This and [`Self::DiskFault`] have the type `busy`, and only a title of their own.
-    ReadOnly,
-    DiskFault,
-}
-
-impl Subkind {
-    /// Those with a type of their own.
-    const ALL: [Self; 3] = [Self::NoSuchValue, Self::Conflict, Self::UnsupportedPatch];
-
-    /// The kind with the same status, the name and the title.
-    fn parts(self) -> (Kind, &'static str, &'static str) {
-        match self {
-            Self::NoSuchValue => (Kind::NoSuchKey, "no-such-value", "No value at the pointer"),
-            Self::Conflict => (Kind::WrongType, "conflict", "The change does not fit the document"),
-            Self::UnsupportedPatch => {
-                (Kind::EncodedBody, "unsupported-patch", "Unsupported patch format")
-            }
-            Self::KeysExist => (Kind::WrongType, "conflict", "Some keys already exist"),
-            Self::ReadOnly => (Kind::Busy, "busy", "Read-only"),
-            Self::DiskFault => (Kind::Busy, "busy", "A disk is full or failing"),
-        }
-    }
-}
-
-/// The status, name and title of each problem type. Only requests for documents get a [`Subkind`].
+/// The status, name and title of each problem type, once. Some are only for documents.
 pub(super) fn types(of_documents: bool) -> impl Iterator<Item = (u16, &'static str, &'static str)> {
-    let subkinds = Subkind::ALL.into_iter().filter(move |_| of_documents).map(Subkind::parts);
-    let subkinds = subkinds.map(|(kind, name, title)| (kind.parts().1.as_u16(), name, title));
-    KINDS.into_iter().map(|(_, name, status, title)| (status, name, title)).chain(subkinds)
+    let listed = KINDS.into_iter().filter(move |(kind, ..)| match kind {
+        Kind::NoSuchValue | Kind::Conflict | Kind::UnsupportedPatch => of_documents,
+        Kind::KeysExist | Kind::ReadOnly | Kind::DiskFault => false,
+        _ => true,
+    });
+    listed.map(|(_, name, status, title)| (status, name, title))
 }
 
 /// The body of an error response: the fields of RFC 9457, and cerializer's extensions.
@@ -407,11 +376,18 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_has_a_unique_name_and_reports_its_status() {
-        let mut words = BTreeSet::new();
-        for kind in Kind::ALL {
+    fn every_type_has_a_unique_name() {
+        let mut names = BTreeSet::new();
+        for (_, name, _) in types(true) {
+            assert!(names.insert(name), "{name} stands twice");
+        }
+    }
+
+    #[test]
+    fn every_kind_reports_its_name_and_status() {
+        for (index, (kind, ..)) in KINDS.into_iter().enumerate() {
+            assert_eq!(kind as usize, index, "the table is in the order of the variants");
             let (name, status) = kind.parts();
-            assert!(words.insert(name), "{name} stands twice");
             let (reply, json) = render(&Problem::new(kind, "why"));
             assert_eq!(reply.status(), status);
             assert_eq!(reply.headers()["content-type"], "application/problem+json");

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use piccolo_resp::client::{DocumentError, ServerError, error_text};
 
-use crate::http::problem::{Kind, Problem, Subkind};
+use crate::http::problem::{Kind, Problem};
 use crate::resp::Token::{Array, Bulk, Integer, Null};
 use crate::resp::tokens;
 
@@ -66,15 +66,13 @@ pub(crate) fn problem(reply: &[u8], body_offset: usize) -> Option<Problem> {
     let detail = String::from_utf8_lossy(message);
     Some(match error {
         DocumentError::Unmet(current) => Problem::version_mismatch(current),
-        DocumentError::NoValue => Problem::of_subkind(Subkind::NoSuchValue, detail),
-        DocumentError::NoParent => Problem::of_subkind(Subkind::Conflict, detail),
+        DocumentError::NoValue => Problem::new(Kind::NoSuchValue, detail),
+        DocumentError::NoParent => Problem::new(Kind::Conflict, detail),
         DocumentError::BadJson(offset) => {
             Problem::bad_request(detail).at_offset(offset + body_offset as u64)
         }
         DocumentError::BadPatch(Some(step)) => Problem::bad_request(detail).at_step(step),
-        DocumentError::StepFailed(step) => {
-            Problem::of_subkind(Subkind::Conflict, detail).at_step(step)
-        }
+        DocumentError::StepFailed(step) => Problem::new(Kind::Conflict, detail).at_step(step),
         DocumentError::OverLimit => Problem::new(Kind::BodyTooLarge, detail),
         _ => Problem::bad_request(detail),
     })

@@ -7,7 +7,7 @@ use hyper::{Method, Request};
 use piccolo_schema::kv::Expiry;
 
 use crate::http::condition::Conditions;
-use crate::http::problem::{Problem, Subkind};
+use crate::http::problem::{Kind, Problem};
 use crate::http::route::Route;
 use crate::http::{head, operation, query};
 use crate::resp::Commands;
@@ -106,8 +106,8 @@ fn patch_format(headers: &HeaderMap) -> Result<Action, Problem> {
     match media_type.trim().to_ascii_lowercase().as_str() {
         "application/json-patch+json" => Ok(Action::JsonPatch),
         "application/merge-patch+json" => Ok(Action::MergePatch),
-        _ => Err(Problem::of_subkind(
-            Subkind::UnsupportedPatch,
+        _ => Err(Problem::new(
+            Kind::UnsupportedPatch,
             "Content-Type: write application/json-patch+json for an array of operations, or \
              application/merge-patch+json for an object with the members to change",
         )),
