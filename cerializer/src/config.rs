@@ -16,16 +16,14 @@ use std::time::Duration;
 
 use log::LevelFilter;
 use piccolo_program::logger::LogFormat;
+use piccolo_tls::{AuthClients, ClientTls, Files, Mode, ServerTls};
 
-pub use error::ConfigError;
-use flags::AllSettings;
-pub use flags::{CommandLine, Flags, Settings};
-pub use security::Security;
-use security::SecuritySettings;
-pub(crate) use security::UsersMode;
+use error::ConfigError;
+use flags::Settings;
+pub use flags::{Flags, UsersMode};
 
 /// The complete, validated configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Config {
     /// The HTTP listen address. Default 127.0.0.1:8080, which other machines cannot reach.
     pub listen: SocketAddr,
@@ -67,51 +65,35 @@ pub struct Config {
     pub drain: Duration,
     /// What is logged to standard error. Default: info.
     pub log_level: LevelFilter,
+    pub log_format: LogFormat,
+    /// Accepted like `token`, during a rotation.
+    pub token_alternate: Option<String>,
+    pub users: UsersMode,
+    /// The ACL user of the gateway's own login.
+    pub node_user: Option<String>,
+    pub has_local_reads: bool,
+    pub cluster_name: Option<String>,
+    /// The scheme in `--nodes`, which overrides the other flags for connections to nodes.
+    node_scheme: Option<&'static str>,
+    tls_files: Files,
+    tls_auth_clients: Option<AuthClients>,
+    pub tls_mode: Option<Mode>,
+    /// `None` for HTTP in clear text.
+    pub server_tls: Option<ServerTls>,
+    /// `None` for connections to the nodes in clear text.
+    pub client_tls: Option<ClientTls>,
 }
 
 impl Config {
-    /// Merges the flags with their configuration file, and validates the result.
+    /// Merges the flags with their configuration file, validates the result, and reads the TLS
+    /// files.
     ///
     /// # Errors
     ///
     /// The first error found, as one line that says what to do.
     pub fn load(flags: Flags) -> Result<Self, ConfigError> {
-        Self::load_with_log_format(flags, None).map(|(config, _)| config)
-    }
-
-    /// As [`Self::load`], and also merges `--log-format` with the file.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::load`].
-    pub fn load_with_log_format(
-        flags: Flags,
-        log_format: Option<LogFormat>,
-    ) -> Result<(Self, LogFormat), ConfigError> {
-        let from_file = flags.config.as_deref().map(file::read_with_log_format).transpose()?;
-        let (lower, lower_format) = from_file.unwrap_or_default();
-        Ok((
-            Self::from_settings(flags.settings.over(lower), UsersMode::default())?,
-            log_format.or(lower_format).unwrap_or_default(),
-        ))
-    }
-
-    /// As [`Self::load_with_log_format`], with the settings for users and TLS, which that function
-    /// refuses. Reads the TLS files.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::load`].
-    pub fn load_with_security(
-        command_line: CommandLine,
-        log_format: Option<LogFormat>,
-    ) -> Result<(Self, Security, LogFormat), ConfigError> {
-        let CommandLine { flags, security } = command_line;
-        let from_file = flags.config.as_deref().map(file::read_with_log_format::<AllSettings>);
-        let (lower, lower_format) = from_file.transpose()?.unwrap_or_default();
-        let (config, security) =
-            security.over(lower.security).load(flags.settings.over(lower.general))?;
-        Ok((config, security, log_format.or(lower_format).unwrap_or_default()))
+        let from_file = flags.config.as_deref().map(file::read).transpose()?;
+        Self::from_settings(flags.settings.over(from_file.unwrap_or_default()))
     }
 }
 

@@ -3,11 +3,11 @@
 
 use std::process::ExitCode;
 
-use clap::CommandFactory;
-use piccolo_cerializer::config::{CommandLine, Config};
+use clap::{CommandFactory, Parser};
+use piccolo_cerializer::config::{Config, Flags};
 use piccolo_cerializer::front;
 use piccolo_program::exit::{USAGE, fail, one_line, print};
-use piccolo_program::logger::{self, LogFormat};
+use piccolo_program::logger;
 use piccolo_program::{process_list, variables};
 
 const PROGRAM: &str = "cerializer";
@@ -17,26 +17,25 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     hide_secrets();
-    let (command_line, log_format) = match LogFormat::parse_with::<CommandLine>() {
-        Ok(parsed) => parsed,
+    let flags = match Flags::try_parse_from(process_list::arguments()) {
+        Ok(flags) => flags,
         Err(help) if !help.use_stderr() => return print(PROGRAM, help.to_string()),
         Err(wrong) => return fail(PROGRAM, &one_line(&wrong), USAGE),
     };
-    if let Some(manual) = command_line.flags.manual {
-        return manual.run(CommandLine::command());
+    if let Some(manual) = flags.manual {
+        return manual.run(Flags::command());
     }
-    let print_config = command_line.flags.print_config;
-    let (config, security, log_format) = match Config::load_with_security(command_line, log_format)
-    {
-        Ok(loaded) => loaded,
+    let print_config = flags.print_config;
+    let config = match Config::load(flags) {
+        Ok(config) => config,
         Err(error) => return fail(PROGRAM, &error.to_string(), USAGE),
     };
-    let _flush = logger::start_nonblocking(config.log_level, log_format);
-    variables::warn_of_misspelt::<CommandLine>("CERIALIZER_");
+    let _flush = logger::start_nonblocking(config.log_level, config.log_format);
+    variables::warn_of_misspelt::<Flags>("CERIALIZER_");
     if print_config {
-        return print(PROGRAM, security.to_toml(&config) + &log_format.to_toml());
+        return print(PROGRAM, config.to_toml());
     }
-    match front::listener::serve_with(&config, &security) {
+    match front::listener::serve(&config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(PROGRAM, &error.to_string(), 1),
     }
@@ -44,7 +43,7 @@ fn main() -> ExitCode {
 
 /// Hides the value of each flag whose help calls it a token or a password.
 fn hide_secrets() {
-    let command = CommandLine::command();
+    let command = Flags::command();
     let is_secret = |name: &str| {
         let flag = command.get_arguments().find(|it| it.get_long() == Some(name));
         let values = flag.and_then(clap::Arg::get_value_names).unwrap_or_default();

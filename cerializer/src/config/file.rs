@@ -2,16 +2,11 @@
 
 use std::path::Path;
 
-use clap::Args;
 use piccolo_program::config_file::{self, FileError, scalar};
-use piccolo_program::logger::LogFormat;
 use toml::Value;
 
 use super::error::ConfigError;
 use super::flags::Settings;
-
-/// What a configuration file yields: the settings, and its `log-format` if it has one.
-type FileSettings<S> = (S, Option<LogFormat>);
 
 /// Reads the settings in `file`.
 ///
@@ -19,11 +14,6 @@ type FileSettings<S> = (S, Option<LogFormat>);
 ///
 /// The file is unreadable or not TOML, or has a key or value that no flag accepts.
 pub fn read(file: &Path) -> Result<Settings, ConfigError> {
-    read_with_log_format(file).map(|(settings, _)| settings)
-}
-
-/// As [`read`], and also returns the file's `log-format`.
-pub(super) fn read_with_log_format<S: Args>(file: &Path) -> Result<FileSettings<S>, ConfigError> {
     let bytes = config_file::read(file)?;
     config_file::check_length(file, &bytes)?;
     parse_settings(file, decode_utf8(file, &bytes)?)
@@ -42,8 +32,8 @@ fn decode_utf8<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a str, FileError> {
 }
 
 /// Parses the `text` of `file`.
-fn parse_settings<S: Args>(file: &Path, text: &str) -> Result<FileSettings<S>, ConfigError> {
-    config_file::parse_with_log_format(file, text, "cerializer", |key, value| {
+fn parse_settings(file: &Path, text: &str) -> Result<Settings, ConfigError> {
+    config_file::parse(file, text, "cerializer", |key, value| {
         setting_to_flag(file, key, value).map(Some)
     })
 }
@@ -80,7 +70,7 @@ mod tests {
     use super::*;
 
     fn of(text: &str) -> Result<Settings, ConfigError> {
-        parse_settings(Path::new("c.toml"), text).map(|(settings, _)| settings)
+        parse_settings(Path::new("c.toml"), text)
     }
 
     fn refusal(text: &str) -> String {

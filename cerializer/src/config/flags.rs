@@ -4,48 +4,31 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::{Args, Parser};
+use clap::{Args, Parser, ValueEnum};
 use log::LevelFilter;
 use piccolo_program::byte_count::ByteCount;
 use piccolo_program::logger::LogFormat;
 use piccolo_program::manual::Manual;
 use piccolo_program::value::{address, level, whole};
+use piccolo_tls::{AuthClients, Mode};
 
-use super::SecuritySettings;
+/// Where `--help` lists the flags that are not settings: before `--token-alternate`.
+const OTHER_FLAGS_POSITION: usize = 18;
 
-/// The whole command line: [`Flags`], and the flags for users and TLS.
+/// The whole command line.
 #[derive(Parser, Debug, Clone, Default, PartialEq, Eq)]
 #[command(name = "cerializer", version, about = "REST and JSON gateway for Piccolo")]
 #[command(max_term_width = piccolo_program::manual::HELP_COLUMNS_MAX)]
-pub struct CommandLine {
-    /// All other flags.
-    #[command(flatten)]
-    pub flags: Flags,
-    #[command(flatten)]
-    pub(super) security: SecuritySettings,
-}
-
-/// All keys of the configuration file.
-#[derive(Args, Debug, Default)]
-pub(super) struct AllSettings {
-    #[command(flatten)]
-    pub(super) general: Settings,
-    #[command(flatten)]
-    pub(super) security: SecuritySettings,
-}
-
-/// REST and JSON gateway for Piccolo
-#[derive(Parser, Debug, Clone, Default, PartialEq, Eq)]
-#[command(name = "cerializer", version)]
 pub struct Flags {
     /// Settings, which the configuration file can also set.
     #[command(flatten)]
     pub settings: Settings,
     /// TOML configuration file; flags and environment variables override it
     #[arg(long, env = "CERIALIZER_CONFIG", value_name = "FILE")]
+    #[arg(display_order = OTHER_FLAGS_POSITION)]
     pub config: Option<PathBuf>,
     /// Print the effective settings as TOML, and exit
-    #[arg(long)]
+    #[arg(long, display_order = OTHER_FLAGS_POSITION)]
     pub print_config: bool,
     /// Writes man pages or completions instead of serving.
     #[command(subcommand)]
@@ -54,7 +37,6 @@ pub struct Flags {
 
 /// Settings as given, before anything is checked. `docs/applications/rest.md` has them all.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
-#[command(arg = LogFormat::flag("CERIALIZER_LOG_FORMAT"))]
 pub struct Settings {
     /// Address to listen on for HTTP [default: 127.0.0.1:8080]
     #[arg(long, env = "CERIALIZER_LISTEN", value_name = "ADDR")]
@@ -118,6 +100,39 @@ pub struct Settings {
     #[arg(long, env = "CERIALIZER_LOG_LEVEL", value_name = "LEVEL")]
     #[arg(value_parser = level)]
     pub log_level: Option<LevelFilter>,
+    /// Format of the log on standard error [default: text]
+    #[arg(long, env = "CERIALIZER_LOG_FORMAT", value_name = "text|json")]
+    pub log_format: Option<LogFormat>,
+    /// Also accepted in place of --token, during a rotation
+    #[arg(long, env = "CERIALIZER_TOKEN_ALTERNATE", value_name = "TOKEN", hide_env_values = true)]
+    pub token_alternate: Option<String>,
+    /// Whether requests name an ACL user [default: off]
+    #[arg(long, env = "CERIALIZER_USERS", value_name = "MODE")]
+    pub users: Option<UsersMode>,
+    /// ACL user of the gateway's own login, with --node-password
+    #[arg(long, env = "CERIALIZER_NODE_USER", value_name = "NAME")]
+    pub node_user: Option<String>,
+    /// PEM certificate chain; turns on HTTPS, and TLS to the nodes
+    #[arg(long, env = "CERIALIZER_TLS_CERT", value_name = "FILE", hide_env_values = true)]
+    pub tls_cert: Option<PathBuf>,
+    /// PEM private key [default: in --tls-cert]
+    #[arg(long, env = "CERIALIZER_TLS_KEY", value_name = "FILE", hide_env_values = true)]
+    pub tls_key: Option<PathBuf>,
+    /// PEM authorities of nodes and clients; turns on TLS to the nodes
+    #[arg(long, env = "CERIALIZER_TLS_CA", value_name = "FILE")]
+    pub tls_ca: Option<PathBuf>,
+    /// Whether HTTPS clients need a certificate: no, optional or yes [default: no]
+    #[arg(long, env = "CERIALIZER_TLS_AUTH_CLIENTS", value_name = "WHEN")]
+    pub tls_auth_clients: Option<AuthClients>,
+    /// allow (HTTP too, clear text to nodes), prefer (HTTP too) or require [default: require]
+    #[arg(long, env = "CERIALIZER_TLS_MODE", value_name = "MODE")]
+    pub tls_mode: Option<Mode>,
+    /// Send reads to the first of --nodes, not to the leaders [default: no]
+    #[arg(long, env = "CERIALIZER_LOCAL_READS", value_name = "WHETHER")]
+    pub local_reads: Option<LocalReads>,
+    /// Use no node that has another --cluster-name
+    #[arg(long, env = "CERIALIZER_CLUSTER_NAME", value_name = "NAME")]
+    pub cluster_name: Option<String>,
 }
 
 impl Settings {
@@ -142,6 +157,21 @@ impl Settings {
             node_timeout: self.node_timeout.or(lower.node_timeout),
             drain: self.drain.or(lower.drain),
             log_level: self.log_level.or(lower.log_level),
+            log_format: self.log_format.or(lower.log_format),
+            token_alternate: self.token_alternate.or(lower.token_alternate),
+            users: self.users.or(lower.users),
+            node_user: self.node_user.or(lower.node_user),
+            tls_cert: self.tls_cert.or(lower.tls_cert),
+            tls_key: self.tls_key.or(lower.tls_key),
+            tls_ca: self.tls_ca.or(lower.tls_ca),
+            tls_auth_clients: self.tls_auth_clients.or(lower.tls_auth_clients),
+            tls_mode: self.tls_mode.or(lower.tls_mode),
+            local_reads: self.local_reads.or(lower.local_reads),
+            // An empty variable counts as unset, as it does for a node.
+            cluster_name: self
+                .cluster_name
+                .filter(|it| !it.is_empty())
+                .or(lower.cluster_name.filter(|it| !it.is_empty())),
         }
     }
 
@@ -151,4 +181,19 @@ impl Settings {
         let mut flags = command.get_arguments().filter(|flag| flag.get_long() == Some(name));
         flags.any(|flag| flag.get_value_delimiter().is_some())
     }
+}
+
+/// Whether requests may name an ACL user.
+#[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum UsersMode {
+    #[default]
+    Off,
+    Allow,
+    Require,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LocalReads {
+    No,
+    Yes,
 }

@@ -100,27 +100,25 @@ fn an_invalid_value_is_refused_with_an_example() {
 
 #[test]
 fn the_printed_configuration_round_trips_without_secrets() {
-    let config = config("--nodes a:1,b:2 --token hush --body-bytes-max 1m --log-level debug");
-    let printed = config.to_toml() + &LogFormat::Json.to_toml();
+    let printed = config(
+        "--nodes rediss://a:1,b:2 --token hush --body-bytes-max 1m --log-level debug \
+         --log-format json --users allow --node-user web --local-reads yes --cluster-name shop",
+    )
+    .to_toml();
     assert!(!printed.contains("hush") && printed.contains("# token is set"), "{printed}");
     let file = std::env::temp_dir().join(format!("cerializer-{}.toml", std::process::id()));
     std::fs::write(&file, &printed).unwrap();
-    let line = format!("--config {} --token hush", file.display());
-    let again = Config::load_with_log_format(flags(&line), None);
+    let again = config(&format!("--config {} --token hush", file.display()));
     std::fs::remove_file(&file).unwrap();
-    assert_eq!(again, Ok((config, LogFormat::Json)));
-    let secrets = ["token", "read-token", "node-password"];
-    for name in setting_names::<Settings>().iter().filter(|name| !secrets.contains(&name.as_str()))
-    {
-        assert!(printed.contains(&format!("{name} = ")), "{name}");
+    assert_eq!(again.to_toml(), printed);
+    assert_eq!((again.log_format, again.users), (LogFormat::Json, UsersMode::Allow));
+    assert_eq!((again.body_bytes_max, again.node_user.as_deref()), (1 << 20, Some("web")));
+    assert!(again.has_local_reads && again.client_tls.is_some());
+    let secrets = ["token", "token-alternate", "read-token", "node-password"];
+    for name in setting_names::<Settings>() {
+        let is_left_out = secrets.contains(&name.as_str()) || name.starts_with("tls-");
+        assert_eq!(printed.contains(&format!("{name} = ")), !is_left_out, "{name}");
     }
-}
-
-fn load_with_security(line: &str) -> Result<(Config, Security, LogFormat), ConfigError> {
-    let command =
-        CommandLine::command().no_binary_name(true).mut_args(|flag| flag.env(None::<&str>));
-    let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
-    Config::load_with_security(CommandLine::from_arg_matches(&matches).unwrap(), None)
 }
 
 #[test]
@@ -138,7 +136,7 @@ fn a_security_setting_that_cannot_take_effect_is_refused() {
         ("--nodes redis://a:1,rediss://b:1", "mixes"),
         ("--nodes rediss://ada:hush@a:1", "--node-password"),
     ] {
-        let message = load_with_security(line).unwrap_err().to_string();
+        let message = refusal(line);
         assert!(message.contains(advice) && !message.contains("hush"), "{line}: {message}");
     }
 }
@@ -151,38 +149,27 @@ fn each_unprotected_part_has_one_warning() {
         ("--listen 0.0.0.0:1 --token t --node-user web", &["HTTP"]),
         ("--listen 0.0.0.0:1 --users require --nodes rediss://a:1", &["HTTP"]),
     ] {
-        let (config, security, _) = load_with_security(line).unwrap();
-        let warnings = security.warnings(&config);
+        let warnings = config(line).warnings();
         let found: Vec<_> = warnings.iter().filter_map(|text| text.split(' ').next()).collect();
         assert_eq!(found, subjects, "{line}");
     }
 }
 
 #[test]
-fn the_printed_security_settings_round_trip() {
-    let (config, security, _) =
-        load_with_security("--users require --node-user web --nodes rediss://a:1").unwrap();
-    let file = std::env::temp_dir().join(format!("cerializer-users-{}.toml", std::process::id()));
-    std::fs::write(&file, security.to_toml(&config)).unwrap();
-    let (again, security, _) = load_with_security(&format!("--config {}", file.display())).unwrap();
-    std::fs::remove_file(&file).unwrap();
-    assert_eq!(
-        (again, security.users(), security.node_user()),
-        (config, UsersMode::Require, Some("web"))
-    );
-    assert!(security.client.is_some());
+fn the_cluster_name_is_checked_and_printed() {
+    assert!(config("--cluster-name shop").to_toml().contains("cluster-name = \"shop\"\n"));
+    assert_eq!(config("--cluster-name=").cluster_name, None);
+    for name in ["f\u{fc}r", &"x".repeat(65)] {
+        let error = refusal(&format!("--cluster-name {name}"));
+        assert!(error.starts_with("--cluster-name: "), "{error}");
+    }
 }
 
 #[test]
-fn the_cluster_name_is_checked_and_printed() {
-    let (config, security, _) = load_with_security("--cluster-name shop").unwrap();
-    assert_eq!(security.cluster_name(), Some("shop"));
-    assert!(security.to_toml(&config).contains("cluster-name = \"shop\"\n"));
-    assert_eq!(load_with_security("--cluster-name=").unwrap().1.cluster_name(), None);
-    for name in ["f\u{fc}r", &"x".repeat(65)] {
-        let error = load_with_security(&format!("--cluster-name {name}")).unwrap_err();
-        assert!(error.to_string().starts_with("--cluster-name: "), "{error}");
-    }
+fn the_help_lists_the_other_flags_after_those_of_the_log() {
+    let help = Flags::command().render_help().to_string();
+    let flags = ["--log-format <", "--config <", "--print-config", "--token-alternate <"];
+    assert!(flags.map(|flag| help.find(flag).unwrap()).is_sorted(), "{help}");
 }
 
 /// Each flag has its row in the guide, and each row its flag.
@@ -191,7 +178,7 @@ fn the_guide_has_every_flag() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/applications/rest.md");
     let page = std::fs::read_to_string(page).unwrap();
     let words =
-        [setting_names::<AllSettings>(), vec!["config".into(), "print-config".into()]].concat();
+        [setting_names::<Settings>(), vec!["config".into(), "print-config".into()]].concat();
     for name in &words {
         assert!(page.contains(&format!("| `--{name}` |")), "no row for --{name}");
     }

@@ -4,11 +4,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use log::LevelFilter;
+use piccolo_client::tls::load_for_seeds;
 use piccolo_program::value::{is_host_and_port, within};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_tls::{Files, ServerTls};
 
 use super::error::ConfigError;
-use super::flags::Settings;
+use super::flags::{LocalReads, Settings};
+use super::security::strip_schemes;
 use super::{Config, UsersMode};
 use crate::credentials::CREDENTIAL_BYTES_MAX;
 use crate::http::cors;
@@ -33,8 +36,12 @@ const NODE_TIMEOUT_SECONDS_MIN: u64 = 6;
 const SEEDS_MAX: usize = 256;
 
 impl Config {
-    /// Checks `settings` and fills in what they leave out.
-    pub(super) fn from_settings(settings: Settings, users: UsersMode) -> Result<Self, ConfigError> {
+    /// Checks `settings`, fills in what they leave out, and loads the TLS files.
+    pub(super) fn from_settings(mut settings: Settings) -> Result<Self, ConfigError> {
+        settings.check_security().map_err(ConfigError::Security)?;
+        let token_alternate = validate_token("token-alternate", settings.token_alternate)?;
+        let node_scheme = strip_schemes(settings.nodes.as_deref_mut().unwrap_or_default())
+            .map_err(ConfigError::Security)?;
         let listen = settings.listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 8080)));
         if listen.port() == 0 {
             return Err(ConfigError::NoPort { address: listen });
@@ -44,6 +51,7 @@ impl Config {
         if read_token.is_some() && (token.is_none() || token == read_token) {
             return Err(ConfigError::ReadTokenAlone);
         }
+        let users = settings.users.unwrap_or_default();
         let needs_login = token.is_some() || users == UsersMode::Require;
         let cors_origins =
             validate_cors_origins(settings.cors_origins.unwrap_or_default(), needs_login)?;
@@ -62,7 +70,7 @@ impl Config {
         let requests =
             count("requests-max", settings.requests_max, 4096, IN_FLIGHT_REQUESTS_MAX, "requests")?;
         let bodies = count("bodies-max", settings.bodies_max, 64, 4096, "bodies")?;
-        Ok(Self {
+        let mut config = Self {
             listen,
             nodes: nodes(settings.nodes)?,
             token,
@@ -85,7 +93,41 @@ impl Config {
             )?,
             drain: seconds("drain", settings.drain, 30, 0)?,
             log_level: settings.log_level.unwrap_or(LevelFilter::Info),
-        })
+            log_format: settings.log_format.unwrap_or_default(),
+            token_alternate,
+            users,
+            node_user: settings.node_user,
+            has_local_reads: settings.local_reads == Some(LocalReads::Yes),
+            cluster_name: settings.cluster_name,
+            node_scheme,
+            tls_files: Files {
+                cert: settings.tls_cert,
+                key: settings.tls_key,
+                ca: settings.tls_ca,
+            },
+            tls_auth_clients: settings.tls_auth_clients,
+            tls_mode: settings.tls_mode,
+            server_tls: None,
+            client_tls: None,
+        };
+        config.load_tls()?;
+        Ok(config)
+    }
+
+    fn load_tls(&mut self) -> Result<(), piccolo_tls::Error> {
+        let files = &self.tls_files;
+        if files.cert.is_some() {
+            let auth = self.tls_auth_clients.unwrap_or_default();
+            self.server_tls = Some(ServerTls::load(files, auth, &[b"h2", b"http/1.1"])?);
+        }
+        let connects_with_tls = match self.node_scheme {
+            Some(scheme) => scheme == "rediss://",
+            None => !files.is_empty() && self.tls_mode.unwrap_or_default().connects_with_tls(),
+        };
+        if connects_with_tls {
+            self.client_tls = Some(load_for_seeds(files, &self.nodes)?);
+        }
+        Ok(())
     }
 }
 
@@ -102,7 +144,7 @@ fn validate_cors_origins(
     given.into_iter().filter(|given| !given.trim().is_empty()).map(checked).collect()
 }
 
-pub(super) fn validate_token(
+fn validate_token(
     flag: &'static str,
     given: Option<String>,
 ) -> Result<Option<String>, ConfigError> {

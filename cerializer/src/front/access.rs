@@ -5,7 +5,7 @@ use std::sync::Once;
 use hyper::header::{AUTHORIZATION, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
 use hyper::{Method, Request};
 
-use crate::config::{Config, Security, UsersMode};
+use crate::config::{Config, UsersMode};
 use crate::credentials::{Credentials, is_basic};
 use crate::http::cors::Origins;
 use crate::http::problem::{Kind, Problem};
@@ -28,12 +28,12 @@ pub(super) struct AccessPolicy {
 }
 
 impl AccessPolicy {
-    pub(super) fn new(config: &Config, security: &Security) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         Self {
             token: config.token.clone(),
-            token_alternate: security.token_alternate().map(str::to_owned),
+            token_alternate: config.token_alternate.clone(),
             read_token: config.read_token.clone(),
-            users: security.users(),
+            users: config.users,
             ignored_user_warning: Once::new(),
             origins: Origins(config.cors_origins.clone()),
         }

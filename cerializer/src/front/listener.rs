@@ -17,7 +17,7 @@ use super::connection::Handler;
 use super::descriptors;
 use super::service::Service;
 use crate::clock::{Clock, TICK};
-use crate::config::{Config, Security};
+use crate::config::Config;
 use crate::http::problem::{Kind, Problem};
 use crate::upstream::cluster::Cluster;
 use crate::upstream::connector::Connector;
@@ -57,22 +57,13 @@ pub enum ServeError {
 ///
 /// The server cannot start.
 pub fn serve(config: &Config) -> Result<(), ServeError> {
-    serve_with(config, &Security::default())
-}
-
-/// As [`serve`], with the settings for users and TLS.
-///
-/// # Errors
-///
-/// The server cannot start.
-pub fn serve_with(config: &Config, security: &Security) -> Result<(), ServeError> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build_local(tokio::runtime::LocalOptions::default())?;
-    runtime.block_on(run(config, security))
+    runtime.block_on(run(config))
 }
 
 /// Listens, raises the open file limit, serves until SIGTERM or SIGINT, and then drains.
-async fn run(config: &Config, security: &Security) -> Result<(), ServeError> {
+async fn run(config: &Config) -> Result<(), ServeError> {
     let listener = listen(config.listen)
         .map_err(|error| ServeError::Listen { address: config.listen, error })?;
     let connections_max =
@@ -80,8 +71,8 @@ async fn run(config: &Config, security: &Security) -> Result<(), ServeError> {
     let stop_signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
     let clock = Clock::start();
     let connections = Connections::new(clock.clone(), Limits::of(config));
-    let handler = start_handler(config, security, &clock, &connections)?;
-    for warning in security.warnings(config) {
+    let handler = start_handler(config, &clock, &connections)?;
+    for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
     let protocol = if handler.tls.is_some() { " with TLS" } else { "" };
@@ -104,27 +95,25 @@ async fn run(config: &Config, security: &Security) -> Result<(), ServeError> {
 /// Builds the service, and starts to reload certificates, refresh the topology and check timeouts.
 fn start_handler(
     config: &Config,
-    security: &Security,
     clock: &Clock,
     connections: &Rc<Connections>,
 ) -> Result<Rc<Handler>, ServeError> {
     let server_tls =
-        security.server.clone().map(ServerTls::watched).transpose().map_err(io::Error::other)?;
+        config.server_tls.clone().map(ServerTls::watched).transpose().map_err(io::Error::other)?;
     let client_tls =
-        security.client.clone().map(ClientTls::watched).transpose().map_err(io::Error::other)?;
+        config.client_tls.clone().map(ClientTls::watched).transpose().map_err(io::Error::other)?;
     let connector =
-        Connector::new(security.node_user(), config.node_password.as_deref(), client_tls)
-            .for_cluster(&config.nodes, security.cluster_name());
+        Connector::new(config.node_user.as_deref(), config.node_password.as_deref(), client_tls)
+            .for_cluster(&config.nodes, config.cluster_name.as_deref());
     let cluster = Cluster::with_connector(config, connector, clock.clone());
-    cluster.local_reads().set_enabled(security.has_local_reads());
-    let service =
-        Service::with_security(config, security, Rc::clone(&cluster), Rc::clone(connections))?;
+    cluster.local_reads().set_enabled(config.has_local_reads);
+    let service = Service::new(config, Rc::clone(&cluster), Rc::clone(connections))?;
     if let Some(tls) = &server_tls {
         service.shared.metrics.register_certificate(tls)?;
     }
     let handler = Rc::new(Handler {
         service,
-        tls: server_tls.map(|tls| (tls, security.tls_mode())),
+        tls: server_tls.map(|tls| (tls, config.tls_mode.unwrap_or_default())),
         streams: Connections::new(clock.clone(), Limits::of(config)),
         streams_max: config.connections_max as usize,
     });

@@ -21,7 +21,7 @@ use super::users::sessions::Sessions;
 use super::watch::feeds::Feeds;
 use super::write::WriteRequest;
 use crate::clock::stopwatch;
-use crate::config::{Config, Security};
+use crate::config::Config;
 use crate::credentials::Credentials;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
@@ -71,23 +71,13 @@ enum Admitted {
 }
 
 impl Service {
-    /// Creates the service.
+    /// Unless users are off, the caller must sweep the sessions periodically.
     ///
     /// # Errors
     ///
     /// As [`Metrics::new`].
     pub fn new(
         config: &Config,
-        cluster: Rc<Cluster>,
-        connections: Rc<Connections>,
-    ) -> prometheus::Result<Rc<Self>> {
-        Self::with_security(config, &Security::default(), cluster, connections)
-    }
-
-    /// As [`Self::new`]. Unless users are off, the caller must sweep the sessions periodically.
-    pub(super) fn with_security(
-        config: &Config,
-        security: &Security,
         cluster: Rc<Cluster>,
         connections: Rc<Connections>,
     ) -> prometheus::Result<Rc<Self>> {
@@ -110,7 +100,7 @@ impl Service {
                 sessions: Sessions::new(&cluster, config.idle_timeout),
                 own_cluster: cluster,
                 connections,
-                access: AccessPolicy::new(config, security),
+                access: AccessPolicy::new(config),
                 metrics,
                 stopping: Cell::new(false),
             }),
