@@ -62,7 +62,7 @@ impl Service {
             Some(_) => return Err(Problem::bad_request("encoding: write json, or omit it")),
         };
         let body = self.buffer_body(request.body_mut(), BATCH_JSON_BYTES_MAX).await?;
-        let operations = item::batch_with(database, &body, has_json_values)?;
+        let operations = item::batch(database, &body, has_json_values)?;
         let mut results = BatchResponseBuilder::new(self, has_json_values);
         results.json_body.extend_from_slice(br#"{"results":["#);
         let deadline = stopwatch() + self.body_timeout;

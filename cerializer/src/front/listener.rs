@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+use piccolo_client::ClusterGuard;
 use piccolo_tls::{ClientTls, ServerTls};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -102,11 +103,10 @@ fn start_handler(
         config.server_tls.clone().map(ServerTls::watched).transpose().map_err(io::Error::other)?;
     let client_tls =
         config.client_tls.clone().map(ClientTls::watched).transpose().map_err(io::Error::other)?;
-    let connector =
-        Connector::new(config.node_user.as_deref(), config.node_password.as_deref(), client_tls)
-            .for_cluster(&config.nodes, config.cluster_name.as_deref());
-    let cluster = Cluster::with_connector(config, connector, clock.clone());
-    cluster.local_reads().set_enabled(config.has_local_reads);
+    let guard = ClusterGuard::new(config.nodes.clone(), config.cluster_name.clone());
+    let (user, password) = (config.node_user.as_deref(), config.node_password.as_deref());
+    let connector = Connector::new(user, password, client_tls, guard);
+    let cluster = Cluster::new(config, connector, clock.clone());
     let service = Service::new(config, Rc::clone(&cluster), Rc::clone(connections))?;
     if let Some(tls) = &server_tls {
         service.shared.metrics.register_certificate(tls)?;

@@ -119,13 +119,9 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Appends the export line of a chunk.
-pub fn append_line(chunk: &Chunk<'_>, strings: &[&[u8]], now_ms: u64, to: &mut Vec<u8>) {
-    append_line_with_field_expiry(chunk, strings, &[], now_ms, to);
-}
-
-/// As [`append_line`]. A hash field that has a time in `expiries` gets it as a third item.
-pub(crate) fn append_line_with_field_expiry(
+/// Appends the export line of a chunk. A hash field that has a time in `expiries` gets it as a
+/// third item.
+pub(crate) fn append_line(
     chunk: &Chunk<'_>,
     strings: &[&[u8]],
     expiries: &[Option<u64>],
@@ -148,7 +144,7 @@ pub(crate) fn append_line_with_field_expiry(
     let texts: Vec<_> = strings.iter().copied().enumerate().map(text).collect();
     to.extend_from_slice(br#"{"key":"#);
     append(&Text::of(chunk.key), to);
-    append_type_and_expiry(chunk.kind, chunk.expires_at_ms, now_ms, to);
+    append_type_and_expiry(chunk.kind.into(), chunk.expires_at_ms, now_ms, to);
     to.extend(format!(r#","offset":{},"elements":"#, chunk.offset).bytes());
     if chunk.kind.width() == 1 {
         append(&texts, to);
@@ -160,13 +156,8 @@ pub(crate) fn append_line_with_field_expiry(
     to.extend_from_slice(b"}\n");
 }
 
-/// Appends the line that reports that the stream under `key` is not exported.
-pub fn append_left_out(key: &[u8], to: &mut Vec<u8>) {
-    append_left_out_of_type(key, CollectionType::Stream, to);
-}
-
-/// As [`append_left_out`], for any type.
-pub(crate) fn append_left_out_of_type(key: &[u8], of: CollectionType, to: &mut Vec<u8>) {
+/// Appends the line that reports that the value under `key` is not exported.
+pub(crate) fn append_left_out(key: &[u8], of: CollectionType, to: &mut Vec<u8>) {
     to.extend_from_slice(br#"{"key":"#);
     append(&Text::of(key), to);
     to.extend(format!(",\"type\":\"{}\",\"left_out\":true}}\n", type_name(of)).bytes());
@@ -183,17 +174,7 @@ pub fn is_left_out(text: &[u8]) -> bool {
 }
 
 /// Appends the type and expiry fields to an object that already has fields.
-pub fn append_type_and_expiry(
-    kind: Kind,
-    expires_at_ms: Option<u64>,
-    now_ms: u64,
-    to: &mut Vec<u8>,
-) {
-    append_any_type_and_expiry(kind.into(), expires_at_ms, now_ms, to);
-}
-
-/// As [`append_type_and_expiry`], for any type.
-pub(crate) fn append_any_type_and_expiry(
+pub(crate) fn append_type_and_expiry(
     of: CollectionType,
     expires_at_ms: Option<u64>,
     now_ms: u64,

@@ -79,7 +79,7 @@ pub fn change(id: EventId, change: &Change, now_ms: u64) -> Vec<u8> {
         text.extend_from_slice(br#","version":"#);
         text.extend_from_slice(&tag::quoted(*version));
         if let Some((of, stored)) = collection_type.zip(stored.as_ref()) {
-            collection::append_any_type_and_expiry(of, stored.expires_at_ms, now_ms, &mut text);
+            collection::append_type_and_expiry(of, stored.expires_at_ms, now_ms, &mut text);
         } else if let Some(stored) = stored {
             text.extend(format!(r#","length":{}"#, stored.value_bytes).bytes());
         }

@@ -21,17 +21,13 @@ pub const BATCH_ITEMS_MAX: usize = 1000;
 /// A value with more bytes of JSON than this is decoded in chunks.
 const CHUNKED_DECODE_THRESHOLD_BYTES: usize = 1 << 20;
 
-/// Parses the operations of a batch.
+/// Parses the operations of a batch. With `has_json_values`, a `put` that names no other encoding
+/// stores JSON text.
 ///
 /// # Errors
 ///
 /// Names the first invalid item.
-pub fn batch(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
-    batch_with(database, text, false)
-}
-
-/// As [`batch`]. With `has_json_values`, a `put` that names no other encoding stores JSON text.
-pub(crate) fn batch_with(
+pub(crate) fn batch(
     database: Database,
     text: &[u8],
     has_json_values: bool,
@@ -319,7 +315,7 @@ mod tests {
         let is_accepted = |items, key_bytes| {
             let item = serde_json::json!({"op": "get", "key": "k".repeat(key_bytes)});
             let text = serde_json::json!({"ops": vec![item; items]}).to_string();
-            batch(Database::FIRST, text.as_bytes()).is_ok()
+            batch(Database::FIRST, text.as_bytes(), false).is_ok()
         };
         assert!(
             is_accepted(0, 1) && is_accepted(BATCH_ITEMS_MAX, 1) && is_accepted(1, KEY_BYTES_MAX)
@@ -353,7 +349,7 @@ mod tests {
     fn the_error_for_a_long_batch_advises_splitting() {
         let ops = vec![serde_json::json!({"op": "delete", "key": "k"}); BATCH_ITEMS_MAX + 1];
         let text = serde_json::json!({ "ops": ops }).to_string();
-        let message = format!("{:?}", batch(Database::FIRST, text.as_bytes()).unwrap_err());
+        let message = format!("{:?}", batch(Database::FIRST, text.as_bytes(), false).unwrap_err());
         assert!(message.contains("more than 1000 items: split the batch"), "{message}");
     }
 
@@ -365,7 +361,7 @@ mod tests {
                 let key = item["key"].as_str().unwrap().as_bytes().into();
                 Operation { database: Database::FIRST, key, action: Action::Get }
             });
-            prop_assert_eq!(batch(Database::FIRST, text.as_bytes()), Ok(reads.collect()));
+            prop_assert_eq!(batch(Database::FIRST, text.as_bytes(), false), Ok(reads.collect()));
         }
 
         #[test]

@@ -33,14 +33,7 @@ impl BodyConnection {
     /// # Errors
     ///
     /// The peer cannot be reached in time, refuses, or is not a node.
-    pub async fn connect(address: &str, password: Option<&str>) -> Result<Self, Failure> {
-        Self::connect_with(address, &Connector::for_password(password)).await
-    }
-
-    pub(super) async fn connect_with(
-        address: &str,
-        connector: &Connector,
-    ) -> Result<Self, Failure> {
+    pub(super) async fn connect(address: &str, connector: &Connector) -> Result<Self, Failure> {
         let socket = connector.open(address, true).await?;
         Ok(Self { socket, chunks: VecDeque::new(), left: 0 })
     }

@@ -38,8 +38,6 @@ const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 pub struct Endpoint {
     /// The node's address, as `HOST:PORT`.
     pub address: String,
-    /// The node's password.
-    pub password: Option<String>,
     /// Maximum requests in flight on one connection.
     pub requests_max: usize,
     /// How long the node may take to answer.
@@ -120,13 +118,8 @@ impl Channel {
     ///
     /// # Errors
     ///
-    /// As [`Socket::connect`].
-    pub async fn connect(endpoint: Endpoint) -> Result<Self, Failure> {
-        let connector = Connector::for_password(endpoint.password.as_deref());
-        Self::connect_with(endpoint, &connector).await
-    }
-
-    pub(super) async fn connect_with(
+    /// The peer cannot be reached in time, refuses, or is not a node.
+    pub(super) async fn connect(
         endpoint: Endpoint,
         connector: &Connector,
     ) -> Result<Self, Failure> {

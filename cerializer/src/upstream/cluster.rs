@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use piccolo_client::ClusterGuard;
 use piccolo_schema::ids::{ClusterId, Slot};
 use piccolo_schema::kv::{self, Op, Reason, Topology};
 use piccolo_tls::asynchronous::Stream;
@@ -77,26 +76,18 @@ struct SharedState {
 
 impl Cluster {
     /// Starts with the seeds of `config`; [`Cluster::refresh_topology`] discovers the other nodes.
-    pub fn new(config: &Config, clock: Clock) -> Rc<Self> {
-        Self::with_connector(
-            config,
-            Connector::for_password(config.node_password.as_deref())
-                .for_cluster(&config.nodes, None),
-            clock,
-        )
-    }
-
-    pub(crate) fn with_connector(config: &Config, connector: Connector, clock: Clock) -> Rc<Self> {
+    pub(crate) fn new(config: &Config, connector: Connector, clock: Clock) -> Rc<Self> {
         let endpoint = Endpoint {
             address: String::new(),
-            password: None,
             requests_max: config.requests_max as usize,
             node_timeout: config.node_timeout,
             clock: clock.clone(),
         };
         let connector = Rc::new(connector);
         let routing = RoutingTable::new(config.nodes.clone(), endpoint, Rc::clone(&connector));
-        Self::from_parts(connector, routing, Rc::default(), clock)
+        let local_reads = LocalReads::new(config.has_local_reads);
+        let shared = Rc::new(SharedState { local_reads, ..SharedState::default() });
+        Self::from_parts(connector, routing, shared, clock)
     }
 
     /// The same nodes, over separate connections. The caller must call [`Self::check`]
@@ -118,7 +109,7 @@ impl Cluster {
     ) -> Rc<Self> {
         Rc::new(Self {
             idle: redis::IdlePool::default(),
-            id: Cell::new(connector.cluster()),
+            id: Cell::new(connector.guard.cluster()),
             connector,
             shared,
             applied_topology: RefCell::default(),
@@ -202,20 +193,19 @@ impl Cluster {
         self.connect_with_failover(self.local_node_or_leader(key), connect).await
     }
 
-    pub(crate) fn local_reads(&self) -> &LocalReads {
-        &self.shared.local_reads
-    }
-
     /// The node that gets reads in place of the leaders, if any.
     #[inline]
     pub(crate) fn local_node(&self) -> Option<Rc<Node>> {
-        self.local_reads().is_in_use(&self.clock).then(|| self.routing.borrow().first_seed())?
+        self.shared
+            .local_reads
+            .is_in_use(&self.clock)
+            .then(|| self.routing.borrow().first_seed())?
     }
 
     /// Avoids the local node for a while, if this connection leads to it.
     pub(crate) fn on_commands_not_served(&self, connection: &redis::Connection) {
         if self.local_node().is_some_and(|it| it.address() == connection.address) {
-            self.local_reads().record_failure(&self.clock);
+            self.shared.local_reads.record_failure(&self.clock);
         }
     }
 
@@ -230,7 +220,7 @@ impl Cluster {
     ) -> Option<T> {
         let result = tokio::time::timeout(LOCAL_READ_TIMEOUT, reads).await.ok().flatten();
         if result.is_none() {
-            self.local_reads().record_failure(&self.clock);
+            self.shared.local_reads.record_failure(&self.clock);
         }
         result
     }
@@ -304,9 +294,7 @@ impl Cluster {
     }
 
     fn adopt_topology(&self, topology: Topology) {
-        if let Some(guard) = &self.connector.guard {
-            guard.set_members(topology.nodes.iter().map(|node| node.client.clone()));
-        }
+        self.connector.guard.set_members(topology.nodes.iter().map(|node| node.client.clone()));
         self.shared.topology.replace(Rc::new(topology));
         self.apply_latest_topology();
         self.topology_refreshed_at_ms.set(Some(self.clock.millis()));
@@ -315,9 +303,9 @@ impl Cluster {
     /// Refreshes the topology periodically, and soon after a failure. Never returns.
     pub async fn refresh_topology(self: Rc<Self>) {
         loop {
-            let (fetched, guard) = (self.fetch_topology().await, self.connector.guard.as_ref());
+            let fetched = self.fetch_topology().await;
             if fetched.is_err() {
-                guard.map(ClusterGuard::review);
+                self.connector.guard.review();
             }
             self.forget_replaced_cluster();
             if let Ok(Answer::Topology(topology)) = fetched {
@@ -343,7 +331,7 @@ impl Cluster {
     /// Logs which cluster they have joined, also at the address of a dead member, which gets no
     /// request.
     fn reconnect_to_starting_nodes(&self) {
-        let Some(guard) = &self.connector.guard else { return };
+        let guard = &self.connector.guard;
         for node in self.routing.borrow().nodes().filter(|it| guard.is_starting(it.address())) {
             let node = Rc::clone(node);
             tokio::task::spawn_local(
@@ -354,7 +342,7 @@ impl Cluster {
 
     /// A paused node of the old cluster could still answer on an open connection.
     fn forget_replaced_cluster(&self) {
-        let old = self.id.replace(self.connector.cluster());
+        let old = self.id.replace(self.connector.guard.cluster());
         if old.is_some() && old != self.id.get() {
             self.routing.borrow_mut().reset();
             self.stalled_or_unserved_slots.take();

@@ -28,25 +28,20 @@ pub(crate) struct Connector {
     pub(crate) session: Option<SessionId>,
     pub(crate) credentials: Credentials,
     tls: Option<ClientTls>,
-    /// `None` for a connection that a user of the library opens to an address of its choice.
-    pub(super) guard: Option<ClusterGuard>,
+    /// Once its cluster changes, the connections to the previous one must not be used.
+    pub(super) guard: ClusterGuard,
 }
 
 impl Connector {
     /// The gateway's own login.
-    pub(crate) fn new(user: Option<&str>, password: Option<&str>, tls: Option<ClientTls>) -> Self {
+    pub(crate) fn new(
+        user: Option<&str>,
+        password: Option<&str>,
+        tls: Option<ClientTls>,
+        guard: ClusterGuard,
+    ) -> Self {
         let [user, password] = [user, password].map(|text| text.unwrap_or_default().into());
-        Self { session: None, credentials: Credentials { user, password }, tls, guard: None }
-    }
-
-    /// Connects only to the cluster of `seeds`.
-    pub(crate) fn for_cluster(self, seeds: &[String], name: Option<&str>) -> Self {
-        Self { guard: Some(ClusterGuard::new(seeds.to_vec(), name.map(str::to_owned))), ..self }
-    }
-
-    /// The default user, in clear text.
-    pub(super) fn for_password(password: Option<&str>) -> Self {
-        Self::new(None, password, None)
+        Self { session: None, credentials: Credentials { user, password }, tls, guard }
     }
 
     pub(crate) fn for_session(&self, session: SessionId, credentials: Credentials) -> Self {
@@ -56,11 +51,6 @@ impl Connector {
             tls: self.tls.clone(),
             guard: self.guard.clone(),
         }
-    }
-
-    /// Once it changes, the connections to the previous cluster must not be used.
-    pub(crate) fn cluster(&self) -> ClusterId {
-        self.guard.as_ref().map_or(ClusterId::NONE, ClusterGuard::cluster)
     }
 
     /// Opens a native connection to a node of the cluster.
@@ -77,8 +67,7 @@ impl Connector {
 
     /// Checks a new connection before its first request, and returns its cluster.
     pub(super) fn admit(&self, address: &str, identity: &Identity) -> Result<ClusterId, Failure> {
-        let Some(guard) = &self.guard else { return Ok(ClusterId::NONE) };
-        let mismatch = match guard.admit(address, identity) {
+        let mismatch = match self.guard.admit(address, identity) {
             // The connection would stay open while the node joins any cluster.
             Ok(ClusterId::NONE) if matches!(identity, Identity::Node { .. }) => Mismatch::NoCluster,
             Ok(cluster) => return Ok(cluster),
@@ -91,30 +80,26 @@ impl Connector {
     pub(super) fn record_failure(&self, address: &str, failure: &Failure) {
         let refusal =
             if let Failure::Refused { reason, .. } = failure { Some(*reason) } else { None };
-        if let Some(guard) = &self.guard {
-            guard.record_failure(address, refusal);
-        }
+        self.guard.record_failure(address, refusal);
     }
 
     /// Connects without logging in. TLS buffers writes, so the caller must flush.
     pub(super) async fn connect(&self, address: &str) -> io::Result<Stream> {
-        let socket = connect_tcp(address).await?;
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
         let Some(tls) = &self.tls else { return Ok(Stream::Clear(socket)) };
         Box::pin(Stream::connect(socket, tls.current(), host_of(address), TLS_HANDSHAKE_TIMEOUT))
             .await
     }
 
-    pub(super) fn conversation(&self, chunked: bool) -> Conversation {
+    fn conversation(&self, chunked: bool) -> Conversation {
         Conversation::for_user(&self.credentials.user, self.greeting("cerializer", chunked))
     }
 
     pub(crate) fn watch(&self, seeds: &[String], database: Database, prefix: &[u8]) -> Watch {
         let greeting = self.greeting("cerializer-watch", false);
-        let mut watcher =
-            Watcher::for_user(&self.credentials.user, seeds, greeting, database, prefix);
-        if let Some(guard) = &self.guard {
-            watcher = watcher.guarded_by(guard.clone());
-        }
+        let watcher = Watcher::for_user(&self.credentials.user, seeds, greeting, database, prefix)
+            .guarded_by(self.guard.clone());
         match &self.tls {
             Some(tls) => Watch::with_tls(watcher, tls.clone()),
             None => Watch::new(watcher),
@@ -124,9 +109,4 @@ impl Connector {
     fn greeting(&self, name: &str, pieces: bool) -> Greeting {
         Greeting { password: self.credentials.password.clone(), name: name.to_owned(), pieces }
     }
-}
-
-pub(super) async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
-    let socket = TcpStream::connect(address).await?;
-    socket.set_nodelay(true).map(|()| socket)
 }

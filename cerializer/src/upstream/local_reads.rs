@@ -16,18 +16,18 @@ const FAILURE_BACKOFF: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(crate) struct LocalReads {
-    is_enabled: Cell<bool>,
+    is_enabled: bool,
     failed_at_ms: Cell<Option<u64>>,
 }
 
 impl LocalReads {
-    pub(crate) fn set_enabled(&self, is_enabled: bool) {
-        self.is_enabled.set(is_enabled);
+    pub(super) fn new(is_enabled: bool) -> Self {
+        Self { is_enabled, failed_at_ms: Cell::new(None) }
     }
 
     #[inline]
     pub(super) fn is_in_use(&self, clock: &Clock) -> bool {
-        self.is_enabled.get()
+        self.is_enabled
             && self.failed_at_ms.get().is_none_or(|at| clock.passed(at, FAILURE_BACKOFF))
     }
 

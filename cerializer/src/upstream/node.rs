@@ -60,12 +60,7 @@ struct LaneConnection {
 
 impl Node {
     /// Creates a node without connecting to it.
-    pub fn new(endpoint: Endpoint) -> Rc<Self> {
-        let connector = Connector::for_password(endpoint.password.as_deref());
-        Self::with_connector(endpoint, Rc::new(connector))
-    }
-
-    pub(super) fn with_connector(endpoint: Endpoint, connector: Rc<Connector>) -> Rc<Self> {
+    pub(super) fn new(endpoint: Endpoint, connector: Rc<Connector>) -> Rc<Self> {
         Rc::new(Self {
             endpoint,
             connector,
@@ -130,7 +125,7 @@ impl Node {
             return Ok(channel);
         }
         self.check_reconnect_backoff()?;
-        match Channel::connect_with(self.endpoint.clone(), &self.connector).await {
+        match Channel::connect(self.endpoint.clone(), &self.connector).await {
             Ok(channel) => {
                 if self.connector.session.is_some() {
                     self.logged_errors.take();
@@ -163,7 +158,7 @@ impl Node {
             }
         }
         self.check_reconnect_backoff()?;
-        let connection = BodyConnection::connect_with(self.address(), &self.connector).await;
+        let connection = BodyConnection::connect(self.address(), &self.connector).await;
         connection.map_err(|failure| self.record_connect_failure(failure))
     }
 
@@ -177,7 +172,7 @@ impl Node {
             return Ok(connection);
         }
         self.check_reconnect_backoff()?;
-        redis::Connection::open_with(self.address(), &self.connector)
+        redis::Connection::open(self.address(), &self.connector)
             .await
             .map_err(|failure| self.record_connect_failure(failure))
     }
@@ -315,19 +310,22 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
+    use piccolo_client::ClusterGuard;
+
     use super::*;
     use crate::clock::Clock;
 
     #[test]
     fn only_a_node_that_never_greeted_is_suspected_of_a_wrong_port() {
         for has_completed_handshake in [false, true] {
-            let node = Node::new(Endpoint {
+            let endpoint = Endpoint {
                 address: "127.0.0.1:1".to_owned(),
-                password: None,
                 requests_max: 1,
                 node_timeout: RECONNECT_BACKOFF,
                 clock: Clock::start(),
-            });
+            };
+            let connector = Connector::new(None, None, None, ClusterGuard::new(Vec::new(), None));
+            let node = Node::new(endpoint, Rc::new(connector));
             node.has_completed_handshake.set(has_completed_handshake);
             node.log_timeout("topology request timed out");
             node.record_connect_failure(Failure::Connect(HANDSHAKE_TIMEOUT_MESSAGE.to_owned()));

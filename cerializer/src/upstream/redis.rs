@@ -13,7 +13,6 @@ use piccolo_tls::asynchronous::Stream;
 use tokio::sync::Mutex;
 
 use super::answer::Failure;
-use super::channel::Endpoint;
 use super::connector::Connector;
 use super::socket::{CONNECT_TIMEOUT, is_silent};
 use super::transport::{poll_receive, send_available};
@@ -41,12 +40,7 @@ impl Connection {
     /// # Errors
     ///
     /// The node cannot be reached in time, or refuses.
-    pub async fn open(endpoint: &Endpoint) -> Result<Self, Failure> {
-        Self::open_with(&endpoint.address, &Connector::for_password(endpoint.password.as_deref()))
-            .await
-    }
-
-    pub(super) async fn open_with(address: &str, connector: &Connector) -> Result<Self, Failure> {
+    pub(super) async fn open(address: &str, connector: &Connector) -> Result<Self, Failure> {
         let mut connection = Self::open_without_login(address, connector).await?;
         connection.log_in(&connector.credentials).await?;
         connection.check_cluster(connector).await?;
@@ -84,7 +78,7 @@ impl Connection {
     /// Fails unless the node belongs to the cluster of `connector`. A login must have succeeded.
     pub(super) async fn check_cluster(&mut self, connector: &Connector) -> Result<(), Failure> {
         let mut query = IdentityQuery::default();
-        while connector.guard.is_some() && self.cluster.is_none() {
+        while self.cluster.is_none() {
             let reply = with_connect_timeout(self.send_setup_commands(&query.command())).await?;
             match query.on_reply(&reply) {
                 IdentityStep::Done(identity) => {
@@ -204,7 +198,7 @@ impl IdlePool {
 
     /// As [`Self::take`], and drops the connections to a cluster that has been replaced.
     pub(super) fn take_for(&self, address: &str, connector: &Connector) -> Option<Connection> {
-        let cluster = connector.cluster();
+        let cluster = connector.guard.cluster();
         std::iter::from_fn(|| self.take(address))
             .find(|it| it.cluster.is_none_or(|it| it == cluster))
     }

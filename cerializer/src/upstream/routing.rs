@@ -132,7 +132,7 @@ impl RoutingTable {
             let node = node.unwrap_or_else(|| {
                 let endpoint =
                     Endpoint { address: address.clone(), ..self.endpoint_template.clone() };
-                Node::with_connector(endpoint, Rc::clone(&self.connector))
+                Node::new(endpoint, Rc::clone(&self.connector))
             });
             self.nodes_by_address.insert(address.clone(), node);
         }

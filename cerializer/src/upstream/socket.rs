@@ -10,7 +10,6 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::answer::Failure;
-use super::connector::{Connector, connect_tcp};
 use crate::key::Key;
 
 /// Bytes per read: the answers to many small requests, or one chunk of a large value.
@@ -33,22 +32,6 @@ pub struct Socket<S = TcpStream> {
 
 /// The error text when the handshake does not complete within [`CONNECT_TIMEOUT`].
 pub(super) const HANDSHAKE_TIMEOUT_MESSAGE: &str = "handshake timed out";
-
-impl Socket {
-    /// Connects and completes the handshake. With `chunked`, long values are delivered in chunks.
-    ///
-    /// # Errors
-    ///
-    /// The peer cannot be reached within [`CONNECT_TIMEOUT`], refuses, or is not a node.
-    pub async fn connect(
-        address: &str,
-        password: Option<&str>,
-        chunked: bool,
-    ) -> Result<Self, Failure> {
-        Self::open(connect_tcp(address), Connector::for_password(password).conversation(chunked))
-            .await
-    }
-}
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Awaits `connecting` and completes the handshake, within [`CONNECT_TIMEOUT`].

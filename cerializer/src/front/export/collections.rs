@@ -6,7 +6,7 @@ use super::Export;
 use crate::clock::wall_ms;
 use crate::front::admission::MemoryReservation;
 use crate::front::errors::fail_on_error_reply;
-use crate::http::collection::{append_left_out_of_type, append_line_with_field_expiry};
+use crate::http::collection::{append_left_out, append_line};
 use crate::http::problem::{Kind, Problem};
 use crate::http::query;
 use crate::key::Key;
@@ -31,7 +31,7 @@ impl Export {
             return self.write_document(key).await;
         }
         let Some(kind) = collection_type.kind().filter(|it| *it != collection::Kind::Stream) else {
-            append_left_out_of_type(key, collection_type, &mut self.text);
+            append_left_out(key, collection_type, &mut self.text);
             return self.buffer_output(b"").await;
         };
         let first = Chunk { key, kind, offset: 0, expires_at_ms };
@@ -65,13 +65,7 @@ impl Export {
                 _ => (strings, Vec::new()),
             };
             if !strings.is_empty() {
-                append_line_with_field_expiry(
-                    &chunk,
-                    &strings,
-                    &expiries,
-                    wall_ms(),
-                    &mut self.text,
-                );
+                append_line(&chunk, &strings, &expiries, wall_ms(), &mut self.text);
                 self.buffer_output(b"").await?;
             }
             chunk.offset += (strings.len() / chunk.kind.width()) as u64;

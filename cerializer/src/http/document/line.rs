@@ -63,6 +63,6 @@ impl<'a> DocumentLine<'a> {
 pub(crate) fn append_start(key: &[u8], expires_at_ms: Option<u64>, now_ms: u64, to: &mut Vec<u8>) {
     to.extend_from_slice(br#"{"key":"#);
     append(&Text::of(key), to);
-    collection::append_any_type_and_expiry(CollectionType::Json, expires_at_ms, now_ms, to);
+    collection::append_type_and_expiry(CollectionType::Json, expires_at_ms, now_ms, to);
     to.extend_from_slice(br#","document":"#);
 }
