@@ -113,7 +113,7 @@ impl ReorderBuffer {
                 }
                 EditKind::Delete => (None, None),
                 EditKind::Clear => return self.start_resync(Cause::Flushed),
-                _ => return self.start_resync(Cause::Gap),
+                EditKind::Untold => return self.start_resync(Cause::Gap),
             };
             if self.resync.is_none() {
                 let change =
