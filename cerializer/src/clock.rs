@@ -8,45 +8,45 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 /// How often the coarse clock is updated, which is the precision of timeouts.
-pub const TICK: Duration = Duration::from_millis(100);
+pub(crate) const TICK: Duration = Duration::from_millis(100);
 
 /// A coarse clock that is almost free to read. A periodic task calls [`Clock::tick`].
 #[derive(Clone, Debug)]
-pub struct Clock {
+pub(crate) struct Clock {
     millis: Rc<Cell<u64>>,
 }
 
 impl Clock {
     /// A clock set to the current time.
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self {
             millis: Rc::new(Cell::new(read_system_clock(ClockId::Monotonic).as_millis() as u64)),
         }
     }
 
     /// Updates the reading.
-    pub fn tick(&self) {
+    pub(crate) fn tick(&self) {
         self.millis.set(read_system_clock(ClockId::Monotonic).as_millis() as u64);
     }
 
     /// Monotonic milliseconds, as of the last tick.
-    pub fn millis(&self) -> u64 {
+    pub(crate) fn millis(&self) -> u64 {
         self.millis.get()
     }
 
     /// Whether `limit` has passed since the reading `from`.
-    pub fn passed(&self, from: u64, limit: Duration) -> bool {
+    pub(crate) fn passed(&self, from: u64, limit: Duration) -> bool {
         u128::from(self.millis().saturating_sub(from)) >= limit.as_millis()
     }
 }
 
 /// The precise monotonic time, for measuring durations.
-pub fn stopwatch() -> Duration {
+pub(crate) fn stopwatch() -> Duration {
     read_system_clock(ClockId::Monotonic)
 }
 
 /// Milliseconds since 1970.
-pub fn wall_ms() -> u64 {
+pub(crate) fn wall_ms() -> u64 {
     read_system_clock(ClockId::Realtime).as_millis() as u64
 }
 

@@ -14,7 +14,7 @@
 //! * [`metrics`]: Prometheus metrics.
 
 mod access;
-pub mod activity;
+pub(crate) mod activity;
 mod admission;
 mod audit;
 mod batch;
@@ -31,12 +31,12 @@ mod event_stream;
 mod export;
 mod http2;
 mod import;
-pub mod listener;
+pub(crate) mod listener;
 mod listing;
-pub mod metrics;
+pub(crate) mod metrics;
 mod read;
 mod representation;
-pub mod service;
+pub(crate) mod service;
 mod sub_batch;
 mod tracked_socket;
 mod users;

@@ -30,32 +30,32 @@
 //! * `channel`: channel names, and messages as server-sent events.
 //! * [`openapi`]: the OpenAPI description.
 
-pub mod accept;
-pub mod base64;
-pub mod bearer;
+pub(crate) mod accept;
+pub(crate) mod base64;
+pub(crate) mod bearer;
 pub(crate) mod channel;
-pub mod collection;
+pub(crate) mod collection;
 pub(crate) mod collection_request;
-pub mod condition;
-pub mod cors;
+pub(crate) mod condition;
+pub(crate) mod cors;
 pub(crate) mod document;
 pub(crate) mod elements;
-pub mod envelope;
-pub mod event;
-pub mod head;
-pub mod item;
-pub mod json;
-pub mod long_value;
-pub mod meta;
-pub mod openapi;
-pub mod operation;
-pub mod problem;
-pub mod query;
-pub mod range;
-pub mod reply;
-pub mod route;
-pub mod tag;
-pub mod ttl;
-pub mod upstash;
+pub(crate) mod envelope;
+pub(crate) mod event;
+pub(crate) mod head;
+pub(crate) mod item;
+pub(crate) mod json;
+pub(crate) mod long_value;
+pub(crate) mod meta;
+pub(crate) mod openapi;
+pub(crate) mod operation;
+pub(crate) mod problem;
+pub(crate) mod query;
+pub(crate) mod range;
+pub(crate) mod reply;
+pub(crate) mod route;
+pub(crate) mod tag;
+pub(crate) mod ttl;
+pub(crate) mod upstash;
 
-pub use piccolo_http::{host, percent};
+pub(crate) use piccolo_http::{host, percent};

@@ -6,40 +6,40 @@ use piccolo_schema::ids::Slot;
 
 /// The key of a request to a node.
 #[derive(Clone, Copy, Debug)]
-pub struct Key<'a> {
+pub(crate) struct Key<'a> {
     /// The key's database.
-    pub database: Database,
+    pub(crate) database: Database,
     /// The key's bytes.
-    pub name: &'a [u8],
+    pub(crate) name: &'a [u8],
 }
 
 impl Key<'_> {
     /// The empty key of database 0, a placeholder for a request that has no key.
-    pub const NONE: Self = Self::none_of(Database::FIRST);
+    pub(crate) const NONE: Self = Self::none_of(Database::FIRST);
 
     /// The empty key of `database`, for a request on the whole database, such as a scan.
-    pub const fn none_of(database: Database) -> Self {
+    pub(crate) const fn none_of(database: Database) -> Self {
         Self { database, name: b"" }
     }
 
     /// The key's slot.
-    pub fn slot(self) -> Slot {
+    pub(crate) fn slot(self) -> Slot {
         self.database.home(self.name)
     }
 }
 
 /// An owned [`Key`].
 #[derive(PartialEq, Eq, Debug)]
-pub struct OwnedKey {
+pub(crate) struct OwnedKey {
     /// The key's database.
-    pub database: Database,
+    pub(crate) database: Database,
     /// The key's bytes.
-    pub name: Bytes,
+    pub(crate) name: Bytes,
 }
 
 impl OwnedKey {
     /// Borrows it as a [`Key`].
-    pub fn borrowed(&self) -> Key<'_> {
+    pub(crate) fn borrowed(&self) -> Key<'_> {
         Key { database: self.database, name: &self.name }
     }
 }

@@ -1,53 +1,11 @@
-//! The program `cerializer`.
+//! The program `cerializer`; all of it is in the library.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
-
-use clap::{CommandFactory, Parser};
-use piccolo_cerializer::config::{Config, Flags};
-use piccolo_cerializer::front;
-use piccolo_program::exit::{USAGE, fail, one_line, print};
-use piccolo_program::logger;
-use piccolo_program::{process_list, variables};
-
-const PROGRAM: &str = "cerializer";
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    hide_secrets();
-    let flags = match Flags::try_parse_from(process_list::arguments()) {
-        Ok(flags) => flags,
-        Err(help) if !help.use_stderr() => return print(PROGRAM, help.to_string()),
-        Err(wrong) => return fail(PROGRAM, &one_line(&wrong), USAGE),
-    };
-    if let Some(manual) = flags.manual {
-        return manual.run(Flags::command());
-    }
-    let print_config = flags.print_config;
-    let config = match Config::load(flags) {
-        Ok(config) => config,
-        Err(error) => return fail(PROGRAM, &error.to_string(), USAGE),
-    };
-    let _flush = logger::start_nonblocking(config.log_level, config.log_format);
-    variables::warn_of_misspelt::<Flags>("CERIALIZER_");
-    if print_config {
-        return print(PROGRAM, config.to_toml());
-    }
-    match front::listener::serve(&config) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(PROGRAM, &error.to_string(), 1),
-    }
-}
-
-/// Hides the value of each flag whose help calls it a token or a password.
-fn hide_secrets() {
-    let command = Flags::command();
-    let is_secret = |name: &str| {
-        let flag = command.get_arguments().find(|it| it.get_long() == Some(name));
-        let values = flag.and_then(clap::Arg::get_value_names).unwrap_or_default();
-        values.iter().any(|it| matches!(it.as_str(), "TOKEN" | "PASSWORD"))
-    };
-    process_list::show(&process_list::redact(&process_list::arguments(), is_secret));
+    piccolo_cerializer::run()
 }

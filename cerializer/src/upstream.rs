@@ -14,17 +14,17 @@
 //! * [`cluster`]: request routing and failover.
 //! * [`batch`]: batches of requests, and their answers.
 
-pub mod answer;
+pub(crate) mod answer;
 pub(crate) mod authenticator;
-pub mod batch;
-pub mod body_connection;
-pub mod channel;
-pub mod cluster;
+pub(crate) mod batch;
+pub(crate) mod body_connection;
+pub(crate) mod channel;
+pub(crate) mod cluster;
 pub(crate) mod connector;
-pub mod lane;
+pub(crate) mod lane;
 mod local_reads;
-pub mod node;
-pub mod redis;
+pub(crate) mod node;
+pub(crate) mod redis;
 mod routing;
-pub mod socket;
+pub(crate) mod socket;
 pub(crate) mod transport;

@@ -9,7 +9,7 @@ use piccolo_program::value::OutOfRange;
 /// Why a configuration was rejected. The operator must fix it: print the one-line message and exit
 /// with [`piccolo_program::exit::USAGE`]. Nothing was opened or started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
+pub(crate) enum ConfigError {
     /// The configuration file is refused.
     #[error(transparent)]
     File(#[from] FileError),

@@ -13,7 +13,7 @@ use super::flags::Settings;
 /// # Errors
 ///
 /// The file is unreadable or not TOML, or has a key or value that no flag accepts.
-pub fn read(file: &Path) -> Result<Settings, ConfigError> {
+pub(crate) fn read(file: &Path) -> Result<Settings, ConfigError> {
     let bytes = config_file::read(file)?;
     config_file::check_length(file, &bytes)?;
     parse_settings(file, decode_utf8(file, &bytes)?)

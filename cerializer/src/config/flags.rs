@@ -19,126 +19,126 @@ const OTHER_FLAGS_POSITION: usize = 18;
 #[derive(Parser, Debug, Clone, Default, PartialEq, Eq)]
 #[command(name = "cerializer", version, about = "REST and JSON gateway for Piccolo")]
 #[command(max_term_width = piccolo_program::manual::HELP_COLUMNS_MAX)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// Settings, which the configuration file can also set.
     #[command(flatten)]
-    pub settings: Settings,
+    pub(crate) settings: Settings,
     /// TOML configuration file; flags and environment variables override it
     #[arg(long, env = "CERIALIZER_CONFIG", value_name = "FILE")]
     #[arg(display_order = OTHER_FLAGS_POSITION)]
-    pub config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// Print the effective settings as TOML, and exit
     #[arg(long, display_order = OTHER_FLAGS_POSITION)]
-    pub print_config: bool,
+    pub(crate) print_config: bool,
     /// Writes man pages or completions instead of serving.
     #[command(subcommand)]
-    pub manual: Option<Manual>,
+    pub(crate) manual: Option<Manual>,
 }
 
 /// Settings as given, before anything is checked. `docs/applications/rest.md` has them all.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// Address to listen on for HTTP [default: 127.0.0.1:8080]
     #[arg(long, env = "CERIALIZER_LISTEN", value_name = "ADDR")]
     #[arg(value_parser = address(8080))]
-    pub listen: Option<SocketAddr>,
+    pub(crate) listen: Option<SocketAddr>,
     /// Nodes as [rediss://]HOST:PORT; one reachable node is enough [default: 127.0.0.1:7379]
     #[arg(long, env = "CERIALIZER_NODES", value_name = "ADDR,..", value_delimiter = ',')]
-    pub nodes: Option<Vec<String>>,
+    pub(crate) nodes: Option<Vec<String>>,
     /// Bearer token that requests must carry
     #[arg(long, env = "CERIALIZER_TOKEN", value_name = "TOKEN", hide_env_values = true)]
-    pub token: Option<String>,
+    pub(crate) token: Option<String>,
     /// Second token, for GET and HEAD only
     #[arg(long, env = "CERIALIZER_READ_TOKEN", value_name = "TOKEN", hide_env_values = true)]
-    pub read_token: Option<String>,
+    pub(crate) read_token: Option<String>,
     /// Allowed CORS origins, or * for all
     #[arg(long, env = "CERIALIZER_CORS_ORIGINS", value_name = "ORIGIN,..", value_delimiter = ',')]
-    pub cors_origins: Option<Vec<String>>,
+    pub(crate) cors_origins: Option<Vec<String>>,
     /// Password of the nodes (their --requirepass), or of --node-user
     #[arg(long, env = "CERIALIZER_NODE_PASSWORD", value_name = "PASSWORD", hide_env_values = true)]
-    pub node_password: Option<String>,
+    pub(crate) node_password: Option<String>,
     /// Maximum value size [default: 64m]
     #[arg(long, env = "CERIALIZER_BODY_BYTES_MAX", value_name = "BYTES")]
-    pub body_bytes_max: Option<ByteCount>,
+    pub(crate) body_bytes_max: Option<ByteCount>,
     /// Maximum HTTP connections [default: 10000]
     #[arg(long, env = "CERIALIZER_CONNECTIONS_MAX", value_name = "N")]
     #[arg(value_parser = whole::<u32>("connections, such as 10000"))]
-    pub connections_max: Option<u32>,
+    pub(crate) connections_max: Option<u32>,
     /// Maximum requests in flight per connection to a node [default: 4096]
     #[arg(long, env = "CERIALIZER_REQUESTS_MAX", value_name = "N")]
     #[arg(value_parser = whole::<u32>("requests, such as 4096"))]
-    pub requests_max: Option<u32>,
+    pub(crate) requests_max: Option<u32>,
     /// Maximum concurrent bodies above 64 KiB and Redis command requests [default: 64]
     #[arg(long, env = "CERIALIZER_BODIES_MAX", value_name = "N")]
     #[arg(value_parser = whole::<u32>("bodies, such as 64"))]
-    pub bodies_max: Option<u32>,
+    pub(crate) bodies_max: Option<u32>,
     /// Timeout for a connection's first byte [default: 10]
     #[arg(long, env = "CERIALIZER_FIRST_BYTE_TIMEOUT", value_name = "SECONDS")]
     #[arg(value_parser = whole::<u64>("seconds, such as 10"))]
-    pub first_byte_timeout: Option<u64>,
+    pub(crate) first_byte_timeout: Option<u64>,
     /// Timeout for a request's headers [default: 10]
     #[arg(long, env = "CERIALIZER_HEAD_TIMEOUT", value_name = "SECONDS")]
     #[arg(value_parser = whole::<u64>("seconds, such as 10"))]
-    pub head_timeout: Option<u64>,
+    pub(crate) head_timeout: Option<u64>,
     /// Timeout between the requests of a connection [default: 60]
     #[arg(long, env = "CERIALIZER_IDLE_TIMEOUT", value_name = "SECONDS")]
     #[arg(value_parser = whole::<u64>("seconds, such as 60"))]
-    pub idle_timeout: Option<u64>,
+    pub(crate) idle_timeout: Option<u64>,
     /// Timeout for a stalled body [default: 30]
     #[arg(long, env = "CERIALIZER_BODY_TIMEOUT", value_name = "SECONDS")]
     #[arg(value_parser = whole::<u64>("seconds, such as 30"))]
-    pub body_timeout: Option<u64>,
+    pub(crate) body_timeout: Option<u64>,
     /// Timeout for a node's reply [default: 10]
     #[arg(long, env = "CERIALIZER_NODE_TIMEOUT", value_name = "SECONDS")]
     #[arg(value_parser = whole::<u64>("seconds, such as 10"))]
-    pub node_timeout: Option<u64>,
+    pub(crate) node_timeout: Option<u64>,
     /// Time to finish requests at shutdown [default: 30]
     #[arg(long, env = "CERIALIZER_DRAIN", value_name = "SECONDS")]
     #[arg(value_parser = whole::<u64>("seconds, such as 30"))]
-    pub drain: Option<u64>,
+    pub(crate) drain: Option<u64>,
     /// off, error, warn, info, debug or trace [default: info]
     #[arg(long, env = "CERIALIZER_LOG_LEVEL", value_name = "LEVEL")]
     #[arg(value_parser = level)]
-    pub log_level: Option<LevelFilter>,
+    pub(crate) log_level: Option<LevelFilter>,
     /// Format of the log on standard error [default: text]
     #[arg(long, env = "CERIALIZER_LOG_FORMAT", value_name = "text|json")]
-    pub log_format: Option<LogFormat>,
+    pub(crate) log_format: Option<LogFormat>,
     /// Also accepted in place of --token, during a rotation
     #[arg(long, env = "CERIALIZER_TOKEN_ALTERNATE", value_name = "TOKEN", hide_env_values = true)]
-    pub token_alternate: Option<String>,
+    pub(crate) token_alternate: Option<String>,
     /// Whether requests name an ACL user [default: off]
     #[arg(long, env = "CERIALIZER_USERS", value_name = "MODE")]
-    pub users: Option<UsersMode>,
+    pub(crate) users: Option<UsersMode>,
     /// ACL user of the gateway's own login, with --node-password
     #[arg(long, env = "CERIALIZER_NODE_USER", value_name = "NAME")]
-    pub node_user: Option<String>,
+    pub(crate) node_user: Option<String>,
     /// PEM certificate chain; turns on HTTPS, and TLS to the nodes
     #[arg(long, env = "CERIALIZER_TLS_CERT", value_name = "FILE", hide_env_values = true)]
-    pub tls_cert: Option<PathBuf>,
+    pub(crate) tls_cert: Option<PathBuf>,
     /// PEM private key [default: in --tls-cert]
     #[arg(long, env = "CERIALIZER_TLS_KEY", value_name = "FILE", hide_env_values = true)]
-    pub tls_key: Option<PathBuf>,
+    pub(crate) tls_key: Option<PathBuf>,
     /// PEM authorities of nodes and clients; turns on TLS to the nodes
     #[arg(long, env = "CERIALIZER_TLS_CA", value_name = "FILE")]
-    pub tls_ca: Option<PathBuf>,
+    pub(crate) tls_ca: Option<PathBuf>,
     /// Whether HTTPS clients need a certificate: no, optional or yes [default: no]
     #[arg(long, env = "CERIALIZER_TLS_AUTH_CLIENTS", value_name = "WHEN")]
-    pub tls_auth_clients: Option<AuthClients>,
+    pub(crate) tls_auth_clients: Option<AuthClients>,
     /// allow (HTTP too, clear text to nodes), prefer (HTTP too) or require [default: require]
     #[arg(long, env = "CERIALIZER_TLS_MODE", value_name = "MODE")]
-    pub tls_mode: Option<Mode>,
+    pub(crate) tls_mode: Option<Mode>,
     /// Send reads to the first of --nodes, not to the leaders [default: no]
     #[arg(long, env = "CERIALIZER_LOCAL_READS", value_name = "WHETHER")]
-    pub local_reads: Option<LocalReads>,
+    pub(crate) local_reads: Option<LocalReads>,
     /// Use no node that has another --cluster-name
     #[arg(long, env = "CERIALIZER_CLUSTER_NAME", value_name = "NAME")]
-    pub cluster_name: Option<String>,
+    pub(crate) cluster_name: Option<String>,
 }
 
 impl Settings {
     /// Merges two layers: `lower` supplies the settings that `self` does not set.
     #[must_use]
-    pub fn over(self, lower: Self) -> Self {
+    pub(crate) fn over(self, lower: Self) -> Self {
         Self {
             listen: self.listen.or(lower.listen),
             nodes: self.nodes.or(lower.nodes),

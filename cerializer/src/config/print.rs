@@ -11,7 +11,7 @@ use super::Config;
 
 impl Config {
     /// The configuration as TOML, one key per line. A secret is only reported as set.
-    pub fn to_toml(&self) -> String {
+    pub(crate) fn to_toml(&self) -> String {
         let mut text = String::new();
         for (key, value) in
             self.settings_with_defaults().into_iter().chain(self.optional_settings())

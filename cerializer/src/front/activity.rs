@@ -25,7 +25,7 @@ const UNKNOWN_CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIF
 /// The inactivity timeouts.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_field_names, reason = "each field says that it is a timeout")]
-pub struct Limits {
+pub(crate) struct Limits {
     first_byte_timeout: Duration,
     /// How long a request's line and headers may take to arrive, from their first byte.
     head_timeout: Duration,
@@ -36,7 +36,7 @@ pub struct Limits {
 
 impl Limits {
     /// The timeouts of `config`.
-    pub fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         Self {
             first_byte_timeout: config.first_byte_timeout,
             head_timeout: config.head_timeout,
@@ -65,7 +65,7 @@ enum ConnectionPhase {
 
 /// The timeout and shutdown state of one connection or HTTP/2 stream.
 #[derive(Debug)]
-pub struct Activity {
+pub(crate) struct Activity {
     pub(super) client: SocketAddr,
     clock: Clock,
     phase: Cell<ConnectionPhase>,
@@ -77,11 +77,11 @@ pub struct Activity {
     /// A request was accepted, and its response is not fully written yet.
     response_pending: Cell<bool>,
     /// Part of a request may still arrive that no handler will read.
-    pub unread: Cell<bool>,
+    pub(crate) unread: Cell<bool>,
     /// Graceful shutdown: accept no further request.
-    pub stopping: Cell<bool>,
+    pub(crate) stopping: Cell<bool>,
     /// The connection must close now.
-    pub killed: Cell<bool>,
+    pub(crate) killed: Cell<bool>,
     /// Wakes the connection's task when `stopping` or `killed` is set.
     waker: RefCell<Option<Waker>>,
 }
@@ -105,24 +105,24 @@ impl Activity {
 
     /// Records that a complete head has arrived: a response is now pending, and the connection's
     /// idle and head timeouts are suspended.
-    pub fn serving(&self) {
+    pub(crate) fn serving(&self) {
         self.response_pending.set(true);
         self.phase.set(ConnectionPhase::Serving);
     }
 
     /// Whether a request was accepted whose response is not fully written yet.
-    pub fn is_response_pending(&self) -> bool {
+    pub(crate) fn is_response_pending(&self) -> bool {
         self.response_pending.get()
     }
 
     /// Records that the handler has produced the response, and restarts the inactivity timeout.
-    pub fn answered(&self) {
+    pub(crate) fn answered(&self) {
         self.last_active_at_ms.set(self.clock.millis());
         self.phase.set(ConnectionPhase::Answered);
     }
 
     /// Starts a lingering close, in which input is still read. Returns false if already started.
-    pub fn linger(&self) -> bool {
+    pub(crate) fn linger(&self) -> bool {
         let new = !matches!(self.phase.get(), ConnectionPhase::Lingering(_));
         if new {
             self.phase.set(ConnectionPhase::Lingering(self.clock.millis()));
@@ -131,14 +131,14 @@ impl Activity {
     }
 
     /// Marks the response body as streamed until the guard is dropped.
-    pub fn streaming(self: &Rc<Self>) -> Streaming {
+    pub(crate) fn streaming(self: &Rc<Self>) -> Streaming {
         self.streaming.set(true);
         Streaming(Rc::clone(self))
     }
 
     /// Registers the task to wake when the connection is stopped or killed. Does nothing if a waker
     /// is already registered.
-    pub fn register_waker(&self, waker: &Waker) {
+    pub(crate) fn register_waker(&self, waker: &Waker) {
         let mut known = self.waker.borrow_mut();
         if known.is_none() {
             *known = Some(waker.clone());
@@ -169,7 +169,7 @@ impl Activity {
 
     /// Records that bytes were read. Also starts the head timeout, unless a head is already
     /// arriving, or a request is being handled or its response streamed.
-    pub fn on_read(&self) {
+    pub(crate) fn on_read(&self) {
         let now = self.clock.millis();
         self.last_active_at_ms.set(now);
         // Input during a pending response is the request's body, or at most the next head.
@@ -183,27 +183,27 @@ impl Activity {
 
     /// Records that a write completed or failed: clears the blocked flag, and restarts the
     /// inactivity timeout.
-    pub fn on_write(&self) {
+    pub(crate) fn on_write(&self) {
         self.is_write_blocked.set(false);
         self.last_active_at_ms.set(self.clock.millis());
     }
 
     /// Records progress on a streamed response, even if there is no output yet. Does nothing while
     /// a write is blocked, so that a client that does not read still times out.
-    pub fn on_progress(&self) {
+    pub(crate) fn on_progress(&self) {
         if !self.is_write_blocked.get() {
             self.last_active_at_ms.set(self.clock.millis());
         }
     }
 
     /// Records that a write would block, because the client does not read.
-    pub fn on_write_blocked(&self) {
+    pub(crate) fn on_write_blocked(&self) {
         self.is_write_blocked.set(true);
     }
 
     /// Records that no output is left to write: the response is no longer pending, and an answered
     /// connection becomes idle. Does nothing while a handler runs or a body is streamed.
-    pub fn on_flush(&self) {
+    pub(crate) fn on_flush(&self) {
         if self.phase.get() == ConnectionPhase::Serving || self.streaming.get() {
             return;
         }
@@ -216,7 +216,7 @@ impl Activity {
 
 /// A guard that marks a response body as streamed.
 #[derive(Debug)]
-pub struct Streaming(Rc<Activity>);
+pub(crate) struct Streaming(Rc<Activity>);
 
 impl Drop for Streaming {
     fn drop(&mut self) {
@@ -226,7 +226,7 @@ impl Drop for Streaming {
 
 /// The registry of open HTTP connections, or of HTTP/2 streams.
 #[derive(Debug)]
-pub struct Connections {
+pub(crate) struct Connections {
     clock: Clock,
     limits: Limits,
     activity_by_id: RefCell<BTreeMap<u64, Rc<Activity>>>,
@@ -235,21 +235,17 @@ pub struct Connections {
 
 impl Connections {
     /// An empty registry.
-    pub fn new(clock: Clock, limits: Limits) -> Rc<Self> {
+    pub(crate) fn new(clock: Clock, limits: Limits) -> Rc<Self> {
         Rc::new(Self { clock, limits, activity_by_id: RefCell::default(), last_id: Cell::new(0) })
     }
 
     /// The number of open connections.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.activity_by_id.borrow().len()
     }
 
     /// Registers a connection until the guard is dropped.
-    pub fn add(self: &Rc<Self>) -> ConnectionGuard {
-        self.add_client(UNKNOWN_CLIENT)
-    }
-
-    pub(super) fn add_client(self: &Rc<Self>, client: SocketAddr) -> ConnectionGuard {
+    pub(super) fn add(self: &Rc<Self>, client: SocketAddr) -> ConnectionGuard {
         let id = self.last_id.get() + 1;
         self.last_id.set(id);
         let activity = Rc::new(Activity { client, ..Activity::new(self.clock.clone()) });
@@ -258,7 +254,7 @@ impl Connections {
     }
 
     /// Closes the connections that have timed out.
-    pub fn sweep(&self) {
+    pub(crate) fn sweep(&self) {
         for activity in self
             .activity_by_id
             .borrow()
@@ -272,7 +268,7 @@ impl Connections {
 
     /// Starts a graceful shutdown: each connection closes after its current response. One that has
     /// not sent a byte yet is closed at once.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         for activity in self.activity_by_id.borrow().values() {
             activity.stopping.set(true);
             activity.killed.set(activity.phase.get() == ConnectionPhase::New);
@@ -287,10 +283,10 @@ impl Connections {
 
 /// A guard that keeps a connection in the registry.
 #[derive(Debug)]
-pub struct ConnectionGuard {
+pub(crate) struct ConnectionGuard {
     id: u64,
     /// The connection's state.
-    pub activity: Rc<Activity>,
+    pub(crate) activity: Rc<Activity>,
     connections: Rc<Connections>,
 }
 
@@ -356,8 +352,8 @@ mod tests {
     #[test]
     fn a_connection_is_registered_until_its_guard_is_dropped() {
         let connections = Connections::new(Clock::start(), LIMITS);
-        let guard = connections.add();
-        let served = connections.add();
+        let guard = connections.add(UNKNOWN_CLIENT);
+        let served = connections.add(UNKNOWN_CLIENT);
         served.activity.on_read();
         assert_eq!(connections.count(), 2);
         connections.sweep();

@@ -23,7 +23,7 @@ pub(super) const BUFFERED_BODY_BYTES_MAX: u64 = 1 << 20;
 
 /// The body of a request. It records whether it was read to its end.
 #[derive(Debug)]
-pub struct Inbound {
+pub(crate) struct Inbound {
     body: Incoming,
     activity: Rc<Activity>,
     is_http2: bool,

@@ -72,7 +72,7 @@ async fn serve_streams(
         let is_full = tasks.count.get() > 0 && handler.streams.count() >= handler.streams_max;
         let is_head = request.method() == Method::HEAD;
         let admitted = admit(request, is_full);
-        let guard = handler.streams.add_client(activity.client);
+        let guard = handler.streams.add(activity.client);
         let (service, activity) = (Rc::clone(&handler.service), Rc::clone(&guard.activity));
         activity.serving();
         tasks.accepted.set(Some(guard));

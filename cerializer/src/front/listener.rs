@@ -34,7 +34,7 @@ const LISTEN_BACKLOG: u32 = 4096;
 
 /// Why cerializer cannot serve.
 #[derive(Debug, thiserror::Error)]
-pub enum ServeError {
+pub(crate) enum ServeError {
     /// The address cannot be listened on.
     #[error("cannot listen on {address}: {error} (choose another address with --listen)")]
     Listen {
@@ -57,7 +57,7 @@ pub enum ServeError {
 /// # Errors
 ///
 /// The server cannot start.
-pub fn serve(config: &Config) -> Result<(), ServeError> {
+pub(crate) fn serve(config: &Config) -> Result<(), ServeError> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build_local(tokio::runtime::LocalOptions::default())?;
     runtime.block_on(run(config))
@@ -170,7 +170,7 @@ impl Server {
                 }
                 Ok((stream, client)) => {
                     let served =
-                        Rc::clone(&self.handler).serve(stream, self.connections.add_client(client));
+                        Rc::clone(&self.handler).serve(stream, self.connections.add(client));
                     tokio::task::spawn_local(served);
                 }
                 Err(error) => {

@@ -32,7 +32,7 @@ type RequestLabels = (usize, Route, u16);
 
 /// All Prometheus metrics of cerializer, and the registry that `/metrics` is rendered from.
 #[derive(Debug)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     pub(super) watch: EventMetrics,
     pub(super) channels: EventMetrics,
     registry: Registry,
@@ -60,7 +60,7 @@ impl Metrics {
     /// # Errors
     ///
     /// Two metric families have the same name, which is a bug in this file.
-    pub fn new() -> prometheus::Result<Self> {
+    pub(crate) fn new() -> prometheus::Result<Self> {
         let registry = Registry::new();
         let request_durations = HistogramOpts::new(
             "cerializer_http_request_duration_seconds",
@@ -102,13 +102,13 @@ impl Metrics {
     }
 
     /// Counts a request as in flight until the guard is dropped.
-    pub fn begin(&self) -> InFlightGuard<'_> {
+    pub(crate) fn begin(&self) -> InFlightGuard<'_> {
         self.in_flight_count.set(self.in_flight_count.get() + 1);
         InFlightGuard(&self.in_flight_count)
     }
 
     /// Records a finished request in the request counter and the duration histogram.
-    pub fn count(&self, method: &Method, route: Route, status: StatusCode, took: Duration) {
+    pub(crate) fn count(&self, method: &Method, route: Route, status: StatusCode, took: Duration) {
         let method = HTTP_METHOD_LABELS.iter().position(|name| *name == method.as_str());
         let method = method.unwrap_or(HTTP_METHOD_LABELS.len() - 1);
         let mut cached = self.cached_series.borrow_mut();
@@ -148,7 +148,7 @@ impl Metrics {
 
     /// Updates the in-flight, connection and upstream error metrics, and returns all metrics in the
     /// Prometheus text format.
-    pub fn text(&self, cluster: &Cluster, connections: usize) -> Vec<u8> {
+    pub(crate) fn text(&self, cluster: &Cluster, connections: usize) -> Vec<u8> {
         self.in_flight_gauge.set(self.in_flight_count.get());
         self.connections.set(connections as i64);
         self.upstream_connections
@@ -231,7 +231,7 @@ fn register_counters(
 
 /// A guard that counts a request as in flight.
 #[derive(Debug)]
-pub struct InFlightGuard<'a>(&'a Cell<i64>);
+pub(crate) struct InFlightGuard<'a>(&'a Cell<i64>);
 
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {

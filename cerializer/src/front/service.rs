@@ -35,7 +35,7 @@ use crate::upstream::connector::Connector;
 
 /// The state of the request handlers, for the gateway's own login or for the session of a user.
 #[derive(Debug)]
-pub struct Service {
+pub(crate) struct Service {
     pub(super) cluster: Rc<Cluster>,
     pub(super) body_bytes_max: u64,
     /// How long a body in transfer may make no progress.
@@ -76,7 +76,7 @@ impl Service {
     /// # Errors
     ///
     /// As [`Metrics::new`].
-    pub fn new(
+    pub(crate) fn new(
         config: &Config,
         cluster: Rc<Cluster>,
         connections: Rc<Connections>,
@@ -121,7 +121,7 @@ impl Service {
     }
 
     /// Starts the shutdown: fails the readiness check, and closes the endless event streams.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.shared.stopping.set(true);
         let reason = Problem::new(Kind::Busy, "stopping");
         self.close_event_streams(&reason);
@@ -132,7 +132,7 @@ impl Service {
 
     /// Answers one request: dispatches it, turns a problem into its response, adds the CORS
     /// headers, and records the metrics and any refusal.
-    pub async fn answer(self: &Rc<Self>, request: Request<Inbound>) -> Reply {
+    pub(crate) async fn answer(self: &Rc<Self>, request: Request<Inbound>) -> Reply {
         let SharedState { access, metrics, .. } = &*self.shared;
         let started_at = stopwatch();
         let _in_flight = metrics.begin();

@@ -8,7 +8,7 @@ const JSON_MEDIA_TYPE: &str = "application/json";
 /// type has a higher quality, and `*/*` is absent. A client that accepts anything gets the raw
 /// value: HTTP libraries for browsers send `application/json, text/plain, */*` with every request,
 /// and expect the stored document.
-pub fn wants_json(headers: &HeaderMap) -> bool {
+pub(crate) fn wants_json(headers: &HeaderMap) -> bool {
     let (mut json, mut other, mut wildcard) = (0, 0, 0);
     for line in headers.get_all(ACCEPT) {
         // A header with non-ASCII bytes names no type that we could serve.

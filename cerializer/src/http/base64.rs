@@ -4,7 +4,7 @@ use base64::engine::general_purpose::STANDARD;
 use base64::{DecodeError, Engine as _};
 
 /// `bytes` in base64, padded.
-pub fn encode(bytes: &[u8]) -> String {
+pub(crate) fn encode(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
@@ -13,27 +13,27 @@ pub fn encode(bytes: &[u8]) -> String {
 /// # Errors
 ///
 /// `text` is not padded base64.
-pub fn decode(text: &str) -> Result<Vec<u8>, DecodeError> {
+pub(crate) fn decode(text: &str) -> Result<Vec<u8>, DecodeError> {
     STANDARD.decode(text)
 }
 
 /// A streaming encoder for input that arrives in chunks.
 #[derive(Debug, Default)]
-pub struct Encoder {
+pub(crate) struct Encoder {
     /// The remainder of the input: fewer than the three bytes that make four digits.
     remainder: Vec<u8>,
 }
 
 impl Encoder {
     /// Adds `chunk`, and returns the digits that are now complete.
-    pub fn push(&mut self, chunk: &[u8]) -> String {
+    pub(crate) fn push(&mut self, chunk: &[u8]) -> String {
         self.remainder.extend_from_slice(chunk);
         let whole = self.remainder.len() / 3 * 3;
         encode(self.remainder.drain(..whole).as_slice())
     }
 
     /// The last digits, with padding.
-    pub fn finish(self) -> String {
+    pub(crate) fn finish(self) -> String {
         encode(&self.remainder)
     }
 }

@@ -4,14 +4,14 @@ use hyper::header::{AUTHORIZATION, HeaderMap};
 use piccolo_http::{bearer, percent, query};
 
 /// Whether `headers` have exactly one `Authorization`, which carries `token`.
-pub fn carries(headers: &HeaderMap, token: &str) -> bool {
+pub(crate) fn carries(headers: &HeaderMap, token: &str) -> bool {
     let mut lines = headers.get_all(AUTHORIZATION).iter();
     let (Some(line), None) = (lines.next(), lines.next()) else { return false };
     bearer::header_carries_token(line.as_bytes(), token)
 }
 
 /// Whether the first `token=` of `query` is `token`.
-pub fn is_in_query(query: Option<&str>, token: &str) -> bool {
+pub(crate) fn is_in_query(query: Option<&str>, token: &str) -> bool {
     let given = query::parameter_values(query, "token").next();
     let given = given.and_then(|given| percent::decode(given.as_bytes()).ok());
     given.is_some_and(|given| bearer::equals_in_constant_time(&given, token))

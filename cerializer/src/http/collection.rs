@@ -14,7 +14,7 @@ use super::problem::Problem;
 use super::{base64, item};
 
 /// Maximum length of a line: a node's longest page, in base64.
-pub const LINE_BYTES_MAX: usize = 32 << 20;
+pub(crate) const LINE_BYTES_MAX: usize = 32 << 20;
 /// Maximum elements per line.
 const ELEMENTS_PER_LINE_MAX: usize = 100_000;
 /// In a chunk longer than this, UTF-8 text is written in base64 too, since JSON escapes can make it
@@ -25,9 +25,9 @@ const EXAMPLE_LINE: &str = r#"{"key":"k","type":"hash","elements":[["field","val
 
 /// A parsed import line that holds a chunk of a collection.
 #[derive(Debug)]
-pub struct Line<'a> {
+pub(crate) struct Line<'a> {
     /// The elements, flattened: [`Kind::width`] strings per element.
-    pub strings: Vec<Cow<'a, [u8]>>,
+    pub(crate) strings: Vec<Cow<'a, [u8]>>,
     /// For each element, its expiry as Unix time in milliseconds. Only a hash field can have one.
     pub(crate) field_expiries: Vec<Option<u64>>,
     key: Cow<'a, [u8]>,
@@ -53,7 +53,7 @@ struct CollectionLineJson<'a> {
 
 impl<'a> Line<'a> {
     /// Whether `text` is meant as a collection line: an object with `elements`, valid or not.
-    pub fn is_collection_line(text: &[u8]) -> bool {
+    pub(crate) fn is_collection_line(text: &[u8]) -> bool {
         #[derive(Deserialize)]
         struct ElementsFieldDetector {
             elements: Option<IgnoredAny>,
@@ -69,12 +69,12 @@ impl<'a> Line<'a> {
     ///
     /// Anything that a node would reject. It is checked here, since the node would have deleted the
     /// old key by then.
-    pub fn parse(text: &'a [u8], now_ms: u64) -> Result<Self, Problem> {
+    pub(crate) fn parse(text: &'a [u8], now_ms: u64) -> Result<Self, Problem> {
         Self::of(json::parse(text, EXAMPLE_LINE)?, now_ms).map_err(Problem::bad_request)
     }
 
     /// The key, type, offset and expiry of this chunk.
-    pub fn piece(&self) -> Chunk<'_> {
+    pub(crate) fn piece(&self) -> Chunk<'_> {
         let Self { ref key, kind, first_element_index, expires_at_ms, .. } = *self;
         Chunk { key, kind, offset: first_element_index, expires_at_ms }
     }
@@ -164,7 +164,7 @@ pub(crate) fn append_left_out(key: &[u8], of: CollectionType, to: &mut Vec<u8>) 
 }
 
 /// Whether `text` is a line written by [`append_left_out`].
-pub fn is_left_out(text: &[u8]) -> bool {
+pub(crate) fn is_left_out(text: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct LeftOutFieldDetector {
         left_out: bool,

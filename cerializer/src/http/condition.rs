@@ -9,13 +9,13 @@ use super::problem::Problem;
 use super::tag::{BadTags, Compare, Tag, Tags, parse};
 
 /// The condition that the key is still at version `current`, or still absent.
-pub fn unchanged(current: Option<u64>) -> Condition {
+pub(crate) fn unchanged(current: Option<u64>) -> Condition {
     current.map_or(Condition::Absent, Condition::Version)
 }
 
 /// The `If-Match` and `If-None-Match` headers of a request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Conditions {
+pub(crate) struct Conditions {
     if_match: Option<Tags>,
     if_none_match: Option<Tags>,
 }
@@ -29,7 +29,7 @@ impl Conditions {
     /// # Errors
     ///
     /// A header is not a list of entity tags. The error holds the header's name.
-    pub fn of(headers: &HeaderMap) -> Result<Self, (&'static str, BadTags)> {
+    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, (&'static str, BadTags)> {
         let read = |name: &'static str, header, compare| {
             parse(headers.get_all(header), compare).map_err(|error| (name, error))
         };
@@ -55,7 +55,7 @@ impl Conditions {
 
     /// Both headers as one condition that a node can check. `None` if the current version must be
     /// read first: for a list of versions, both headers together, or `If-None-Match` with versions.
-    pub fn single(&self) -> Option<Condition> {
+    pub(crate) fn single(&self) -> Option<Condition> {
         match (&self.if_match, &self.if_none_match) {
             (None, None) => Some(Condition::Always),
             (Some(Tags::Any), None) => Some(Condition::Present),
@@ -69,18 +69,18 @@ impl Conditions {
     }
 
     /// Whether `If-Match` holds for the `current` version, which is `None` for a missing key.
-    pub fn match_holds(&self, current: Option<u64>) -> bool {
+    pub(crate) fn match_holds(&self, current: Option<u64>) -> bool {
         self.if_match.as_ref().is_none_or(|tags| tags.matches_version(current))
     }
 
     /// Whether `If-None-Match` holds for the `current` version, which is `None` for a missing key.
-    pub fn none_match_holds(&self, current: Option<u64>) -> bool {
+    pub(crate) fn none_match_holds(&self, current: Option<u64>) -> bool {
         !self.if_none_match.as_ref().is_some_and(|tags| tags.matches_version(current))
     }
 
     /// Whether `If-None-Match` shows that the client has cached this exact representation. The tag
     /// of the raw value does not match that of its JSON envelope.
-    pub fn is_cached(&self, tag: Tag) -> bool {
+    pub(crate) fn is_cached(&self, tag: Tag) -> bool {
         self.if_none_match.as_ref().is_some_and(|tags| match tags {
             Tags::Any => true,
             Tags::Listed(listed) => listed.contains(&tag),

@@ -12,7 +12,7 @@ use super::reply::{self, Reply};
 use super::{host, query};
 
 /// The wildcard origin.
-pub const ANY: &str = "*";
+pub(crate) const ANY: &str = "*";
 
 /// Response headers that a script may read, in addition to the safelisted ones.
 const EXPOSED_HEADERS: &str =
@@ -23,11 +23,11 @@ const PREFLIGHT_MAX_AGE_SECONDS: u32 = 600;
 
 /// The allowed origins, normalized by [`origin`].
 #[derive(Debug)]
-pub struct Origins(pub Vec<String>);
+pub(crate) struct Origins(pub(crate) Vec<String>);
 
 impl Origins {
     /// The origin of `request`, if it has one that is allowed.
-    pub fn allowed<B>(&self, request: &Request<B>) -> Option<HeaderValue> {
+    pub(crate) fn allowed<B>(&self, request: &Request<B>) -> Option<HeaderValue> {
         let origin = request.headers().get(ORIGIN)?;
         self.0.iter().any(|known| known == ANY || known == origin).then(|| origin.clone())
     }
@@ -37,7 +37,7 @@ impl Origins {
     /// # Errors
     ///
     /// The request has any other origin.
-    pub fn check<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+    pub(crate) fn check<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         let Some(origin) = request.headers().get(ORIGIN) else { return Ok(()) };
         let authority = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
         let is_own = authority.is_some_and(|(_, authority)| Some(authority) == host::of(request));
@@ -50,7 +50,7 @@ impl Origins {
 
     /// Adds the CORS headers that let the `allowed` origin read `reply`. If any origin is
     /// configured, adds `Vary: origin` even when `allowed` is `None`.
-    pub fn grant(&self, allowed: Option<HeaderValue>, reply: &mut Reply) {
+    pub(crate) fn grant(&self, allowed: Option<HeaderValue>, reply: &mut Reply) {
         let headers = reply.headers_mut();
         if !self.0.is_empty() {
             headers.append(VARY, const { HeaderValue::from_static("origin") });
@@ -64,13 +64,13 @@ impl Origins {
 }
 
 /// Whether `request` is a CORS preflight, which browsers send without the token.
-pub fn is_preflight<B>(request: &Request<B>) -> bool {
+pub(crate) fn is_preflight<B>(request: &Request<B>) -> bool {
     request.method() == Method::OPTIONS
         && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD)
 }
 
 /// The preflight response: allows `methods` and whichever headers `request` names.
-pub fn preflight_reply<B>(request: &Request<B>, methods: &'static str) -> Reply {
+pub(crate) fn preflight_reply<B>(request: &Request<B>, methods: &'static str) -> Reply {
     let mut reply = reply::empty(StatusCode::NO_CONTENT);
     let headers = reply.headers_mut();
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(methods));
@@ -82,7 +82,7 @@ pub fn preflight_reply<B>(request: &Request<B>, methods: &'static str) -> Reply 
 }
 
 /// Normalizes a configured origin to the form that browsers send; `None` if it is invalid.
-pub fn origin(given: &str) -> Option<String> {
+pub(crate) fn origin(given: &str) -> Option<String> {
     let given = given.trim().trim_end_matches('/').to_ascii_lowercase();
     if given == ANY {
         return Some(given);

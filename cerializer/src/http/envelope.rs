@@ -6,21 +6,26 @@ use super::{base64, meta, tag};
 
 /// The metadata of an entry.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct EntryMeta<'a> {
+pub(crate) struct EntryMeta<'a> {
     /// Changes with every write.
-    pub version: u64,
+    pub(crate) version: u64,
     /// The remaining time to live, if the entry expires.
-    pub ttl_ms: Option<u64>,
+    pub(crate) ttl_ms: Option<u64>,
     /// The Unix time of expiry, if the entry expires.
-    pub expires_at_ms: Option<u64>,
+    pub(crate) expires_at_ms: Option<u64>,
     /// Content type and encoding: see [`meta`].
-    pub meta: &'a [u8],
+    pub(crate) meta: &'a [u8],
 }
 
 impl<'a> EntryMeta<'a> {
     /// Builds it from a node's answer, where `expires_at_ms` is 0 for no expiry. `now_ms` is called
     /// only if the entry expires.
-    pub fn new(version: u64, expires_at_ms: u64, meta: &'a [u8], now_ms: impl Fn() -> u64) -> Self {
+    pub(crate) fn new(
+        version: u64,
+        expires_at_ms: u64,
+        meta: &'a [u8],
+        now_ms: impl Fn() -> u64,
+    ) -> Self {
         let expires_at_ms = (expires_at_ms != 0).then_some(expires_at_ms);
         let ttl_ms = expires_at_ms.map(|at| at.saturating_sub(now_ms()));
         Self { version, ttl_ms, expires_at_ms, meta }
@@ -30,7 +35,7 @@ impl<'a> EntryMeta<'a> {
 /// Bytes in JSON: a string if they are UTF-8, else `{"base64": "..."}`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(untagged)]
-pub enum Text<'a> {
+pub(crate) enum Text<'a> {
     /// UTF-8.
     Plain(&'a str),
     /// Anything else.
@@ -42,7 +47,7 @@ pub enum Text<'a> {
 
 impl<'a> Text<'a> {
     /// Picks the variant that fits `bytes`.
-    pub fn of(bytes: &'a [u8]) -> Self {
+    pub(crate) fn of(bytes: &'a [u8]) -> Self {
         match std::str::from_utf8(bytes) {
             Ok(text) => Self::Plain(text),
             Err(_) => Self::Bytes { base64: base64::encode(bytes) },
@@ -51,7 +56,7 @@ impl<'a> Text<'a> {
 }
 
 /// Returns a line of JSON with the key, the value and its metadata.
-pub fn write(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>) -> Vec<u8> {
+pub(crate) fn write(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>) -> Vec<u8> {
     let mut text = vec![b'{'];
     append_fields(key, value, entry_meta, &mut text);
     text.extend_from_slice(b"}\n");
@@ -59,7 +64,12 @@ pub fn write(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>) -> Vec<u8> {
 }
 
 /// Appends the fields of an envelope, without its braces.
-pub fn append_fields(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>, to: &mut Vec<u8>) {
+pub(crate) fn append_fields(
+    key: &[u8],
+    value: &[u8],
+    entry_meta: &EntryMeta<'_>,
+    to: &mut Vec<u8>,
+) {
     append_text_field(r#""key":"#, key, to);
     let value = Text::of(value);
     let (value, encoding) = match &value {
@@ -89,7 +99,7 @@ pub(crate) fn append_fields_embedding_json(
 }
 
 /// The text before and after the base64 value in an envelope, for streaming a long value.
-pub fn around_base64(key: &[u8], entry_meta: &EntryMeta<'_>) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn around_base64(key: &[u8], entry_meta: &EntryMeta<'_>) -> (Vec<u8>, Vec<u8>) {
     let (mut before, mut after) = (Vec::new(), br#"","encoding":"base64""#.to_vec());
     append_text_field(r#"{"key":"#, key, &mut before);
     before.extend_from_slice(br#","value":""#);
@@ -134,13 +144,13 @@ fn append_text_field(prefix: &str, bytes: &[u8], to: &mut Vec<u8>) {
 }
 
 /// An upper bound on the length of what [`write()`] returns.
-pub fn bytes_max(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
+pub(crate) fn bytes_max(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
     let meta_bytes = if meta.is_empty() { 0 } else { 6 * meta.len() + OVERHEAD_BYTES };
     json_encoded_length(key) + json_encoded_length(value) + meta_bytes + OVERHEAD_BYTES
 }
 
 /// An upper bound on [`bytes_max`] that uses only the lengths, without scanning the contents.
-pub fn bytes_worst(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
+pub(crate) fn bytes_worst(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
     6 * (key.len() + value.len() + meta.len()) + 2 * OVERHEAD_BYTES
 }
 
@@ -158,10 +168,10 @@ pub(super) fn json_encoded_length(bytes: &[u8]) -> usize {
 }
 
 /// An upper bound on an envelope's overhead: field names, numbers and punctuation.
-pub const OVERHEAD_BYTES: usize = 160;
+pub(crate) const OVERHEAD_BYTES: usize = 160;
 
 /// `body` in JSON, with a final line feed for terminals.
-pub fn json(body: &impl Serialize) -> Vec<u8> {
+pub(crate) fn json(body: &impl Serialize) -> Vec<u8> {
     let mut text = Vec::new();
     append(body, &mut text);
     text.push(b'\n');
@@ -169,7 +179,7 @@ pub fn json(body: &impl Serialize) -> Vec<u8> {
 }
 
 /// Appends `value` in JSON.
-pub fn append(value: &impl Serialize, to: &mut Vec<u8>) {
+pub(crate) fn append(value: &impl Serialize, to: &mut Vec<u8>) {
     // Cannot fail: our types hold only strings and numbers.
     serde_json::to_writer(to, value).unwrap_or_default();
 }

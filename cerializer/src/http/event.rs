@@ -11,16 +11,16 @@ use super::{collection, tag};
 
 /// An event's id: the position in a feed just after that event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct EventId {
+pub(crate) struct EventId {
     /// Identifies the feed; chosen at random when the feed starts.
-    pub feed: u64,
+    pub(crate) feed: u64,
     /// The number of events in the feed up to this position.
-    pub number: u64,
+    pub(crate) number: u64,
 }
 
 impl EventId {
     /// Parses the `Display` form; `None` if `text` is not an id.
-    pub fn parse(text: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let (feed, number) = std::str::from_utf8(text).ok()?.split_once('-')?;
         Some(Self { feed: u64::from_str_radix(feed, 16).ok()?, number: number.parse().ok()? })
     }
@@ -34,7 +34,7 @@ impl fmt::Display for EventId {
 
 /// Why a client must read its keys again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reset {
+pub(crate) enum Reset {
     /// The database was emptied.
     Flushed,
     /// The nodes could not report every change.
@@ -47,10 +47,10 @@ pub enum Reset {
 
 impl Reset {
     /// Every reason.
-    pub const ALL: [Self; 4] = [Self::Flushed, Self::Gap, Self::TooSlow, Self::UnknownId];
+    pub(crate) const ALL: [Self; 4] = [Self::Flushed, Self::Gap, Self::TooSlow, Self::UnknownId];
 
     /// The name used in events and metrics.
-    pub fn label(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Flushed => "flushed",
             Self::Gap => "gap",
@@ -62,7 +62,7 @@ impl Reset {
 
 /// A `put` or `delete` event. `now_ms` is the Unix time that `ttl_ms` counts from. A `put` without
 /// an inline value has the value's length, or the collection's type, instead.
-pub fn change(id: EventId, change: &Change, now_ms: u64) -> Vec<u8> {
+pub(crate) fn change(id: EventId, change: &Change, now_ms: u64) -> Vec<u8> {
     let Change { key, version, stored, collection_type, .. } = change;
     let name = if stored.is_some() { "put" } else { "delete" };
     let mut text = format!("id: {id}\nevent: {name}\ndata: {{").into_bytes();
@@ -89,7 +89,7 @@ pub fn change(id: EventId, change: &Change, now_ms: u64) -> Vec<u8> {
 }
 
 /// A `ready` or `reset` event, which tells the client to read its keys now, at `read_path`.
-pub fn read_now(id: EventId, reset: Option<Reset>, read_path: &str) -> Vec<u8> {
+pub(crate) fn read_now(id: EventId, reset: Option<Reset>, read_path: &str) -> Vec<u8> {
     let (name, data) = match reset {
         None => ("ready", serde_json::json!({ "read": read_path })),
         Some(reset) => ("reset", serde_json::json!({ "read": read_path, "reason": reset.label() })),
@@ -98,12 +98,12 @@ pub fn read_now(id: EventId, reset: Option<Reset>, read_path: &str) -> Vec<u8> {
 }
 
 /// An id without an event. It keeps the connection alive, and browsers resume from it.
-pub fn progress(id: EventId) -> Vec<u8> {
+pub(crate) fn progress(id: EventId) -> Vec<u8> {
     format!("id: {id}\n\n").into_bytes()
 }
 
 /// A `problem` event: why the event stream closes.
-pub fn problem(problem: &Problem) -> Vec<u8> {
+pub(crate) fn problem(problem: &Problem) -> Vec<u8> {
     let mut text = b"event: problem\ndata: ".to_vec();
     problem.append(&mut text);
     text.extend_from_slice(b"\n\n");

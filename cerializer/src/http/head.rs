@@ -8,20 +8,20 @@ use super::host;
 use super::problem::{Kind, Problem};
 
 /// Maximum length of a request head: the longest path, plus 8 KiB for everything else.
-pub const HEAD_BYTES_MAX: usize = 72 << 10;
+pub(crate) const HEAD_BYTES_MAX: usize = 72 << 10;
 
 /// Maximum header lines per request (source: hyper's default, which costs no allocation).
-pub const HEADERS_MAX: usize = 100;
+pub(crate) const HEADERS_MAX: usize = 100;
 
 /// Maximum length of a path with its query (source: hyper).
-pub const PATH_BYTES_MAX: usize = 65_534;
+pub(crate) const PATH_BYTES_MAX: usize = 65_534;
 
 /// Refuses a head that would be misread.
 ///
 /// # Errors
 ///
 /// A header is unsupported, or the headers contradict each other.
-pub fn check<B>(request: &Request<B>) -> Result<(), Problem> {
+pub(crate) fn check<B>(request: &Request<B>) -> Result<(), Problem> {
     let headers = request.headers();
     if !host::has_one_valid_host_header(request, |host| host::is_well_formed(host.as_bytes())) {
         return Err(Problem::new(Kind::BadRequest, "send one Host header, with HOST or HOST:PORT"));

@@ -16,7 +16,7 @@ use super::ttl::TTL_MS_MAX;
 use super::{base64, meta, tag};
 
 /// Maximum operations per batch.
-pub const BATCH_ITEMS_MAX: usize = 1000;
+pub(crate) const BATCH_ITEMS_MAX: usize = 1000;
 
 /// A value with more bytes of JSON than this is decoded in chunks.
 const CHUNKED_DECODE_THRESHOLD_BYTES: usize = 1 << 20;
@@ -50,7 +50,7 @@ pub(crate) fn batch(
 /// # Errors
 ///
 /// The line is not a valid key with a string value.
-pub fn line(
+pub(crate) fn line(
     database: Database,
     text: &[u8],
     keep_existing: bool,

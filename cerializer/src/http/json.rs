@@ -12,7 +12,7 @@ use super::base64;
 use super::problem::{Kind, Problem};
 
 /// The BOM that some programs write at the start of a UTF-8 file.
-pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Maximum characters kept of the parser's message, which quotes the input.
 const PARSE_ERROR_CHARS_MAX: usize = 300;
@@ -25,7 +25,7 @@ const TOO_MANY_ITEMS_ERROR_PREFIX: &str = "more than";
 /// # Errors
 ///
 /// `text` is not JSON, or does not have the shape of `example`.
-pub fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], example: &str) -> Result<T, Problem> {
+pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], example: &str) -> Result<T, Problem> {
     let text = decode(text)?;
     serde_json::from_str(text)
         .map_err(|error| Problem::bad_request(explain_parse_error(text, error, example)))
@@ -78,7 +78,7 @@ fn is_at_trailing_comma(text: &str, error: &serde_json::Error) -> bool {
 }
 
 /// Whether `text` starts an array, which serde would accept as the fields of a struct.
-pub fn is_array(text: &[u8]) -> bool {
+pub(crate) fn is_array(text: &[u8]) -> bool {
     text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).trim_ascii_start().starts_with(b"[")
 }
 
@@ -96,11 +96,11 @@ pub(super) fn keep_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 
 /// A string that is copied only if it has escapes; serde would copy each one inside an `Option`.
 #[derive(Debug, Deserialize)]
-pub struct Str<'a>(#[serde(borrow)] pub Cow<'a, str>);
+pub(crate) struct Str<'a>(#[serde(borrow)] pub Cow<'a, str>);
 
 impl<'a> Str<'a> {
     /// The UTF-8 bytes.
-    pub fn into_bytes(self) -> Cow<'a, [u8]> {
+    pub(crate) fn into_bytes(self) -> Cow<'a, [u8]> {
         match self.0 {
             Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
             Cow::Owned(text) => Cow::Owned(text.into_bytes()),
@@ -111,7 +111,7 @@ impl<'a> Str<'a> {
 /// A UTF-8 string in which U+FFFD replaces each unpaired surrogate. JavaScript produces those when
 /// it truncates a string, and its Redis clients store the same replacement.
 #[derive(Debug)]
-pub struct LossyString<'a>(pub Cow<'a, [u8]>);
+pub(crate) struct LossyString<'a>(pub(crate) Cow<'a, [u8]>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for LossyString<'a> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
@@ -147,7 +147,7 @@ impl<'de> Visitor<'de> for LossyStringVisitor {
 
 /// Any bytes: a string, or `{"base64":"..."}`.
 #[derive(Debug)]
-pub struct Binary<'a>(pub Cow<'a, [u8]>);
+pub(crate) struct Binary<'a>(pub(crate) Cow<'a, [u8]>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Binary<'a> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
@@ -188,7 +188,7 @@ impl<'de> Visitor<'de> for BinaryVisitor {
 /// An array that is rejected as soon as it exceeds `N` items, since a parsed item takes many times
 /// the memory of its text.
 #[derive(Debug)]
-pub struct AtMost<T, const N: usize>(pub Vec<T>);
+pub(crate) struct AtMost<T, const N: usize>(pub(crate) Vec<T>);
 
 impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for AtMost<T, N> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {

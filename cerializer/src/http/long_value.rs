@@ -11,7 +11,7 @@ const ESCAPED_CHARACTER_BYTES_MAX: usize = 12;
 
 /// The undecoded rest of a long value. Iterating yields the decoded chunks.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LongValue<'a> {
+pub(crate) struct LongValue<'a> {
     /// The part of the JSON string that is still to be decoded, without the quotes.
     escaped_rest: &'a str,
     /// For base64: the digits that do not yet fill a group of four.
@@ -22,7 +22,7 @@ pub struct LongValue<'a> {
 
 impl<'a> LongValue<'a> {
     /// Validates `json`. `None` if it is not a string, or not base64 although `is_base64` is set.
-    pub fn of(json: &'a str, is_base64: bool) -> Option<Self> {
+    pub(crate) fn of(json: &'a str, is_base64: bool) -> Option<Self> {
         let escaped_rest = json.strip_prefix('"')?.strip_suffix('"')?;
         let mut value =
             Self { escaped_rest, leftover_base64_digits: is_base64.then(String::new), bytes: 0 };
@@ -35,7 +35,7 @@ impl<'a> LongValue<'a> {
     }
 
     /// The decoded length.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 

@@ -18,7 +18,7 @@ const IGNORED_FORM_TYPE: &[u8] = b"application/x-www-form-urlencoded";
     "Content-Type and Content-Encoding: send each at most once, on one line, and at most \
      {META_BYTES_MAX} bytes together, including a 1-byte separator"
 )]
-pub struct BadMeta;
+pub(crate) struct BadMeta;
 
 /// The metadata to store for `headers`; empty without a type and an encoding. The form type that
 /// curl sends by default is not stored.
@@ -26,7 +26,7 @@ pub struct BadMeta;
 /// # Errors
 ///
 /// The headers are too long or repeated.
-pub fn of(headers: &HeaderMap) -> Result<Bytes, BadMeta> {
+pub(crate) fn of(headers: &HeaderMap) -> Result<Bytes, BadMeta> {
     let (content_type, encoding) = (
         get_header_rejecting_repeats(headers, CONTENT_TYPE)?,
         get_header_rejecting_repeats(headers, CONTENT_ENCODING)?,
@@ -43,7 +43,7 @@ pub fn of(headers: &HeaderMap) -> Result<Bytes, BadMeta> {
 /// # Errors
 ///
 /// They are too long, or the type has two lines.
-pub fn join(content_type: &[u8], encoding: Option<&[u8]>) -> Result<Bytes, BadMeta> {
+pub(crate) fn join(content_type: &[u8], encoding: Option<&[u8]>) -> Result<Bytes, BadMeta> {
     let meta = encoding
         .map_or_else(|| content_type.to_vec(), |encoding| [content_type, encoding].join(&b'\n'));
     if meta.len() > META_BYTES_MAX || content_type.contains(&b'\n') {
@@ -54,7 +54,7 @@ pub fn join(content_type: &[u8], encoding: Option<&[u8]>) -> Result<Bytes, BadMe
 }
 
 /// The inverse of [`join`]. Accepts any metadata, also if another client wrote it.
-pub fn split(meta: &[u8]) -> (&[u8], Option<&[u8]>) {
+pub(crate) fn split(meta: &[u8]) -> (&[u8], Option<&[u8]>) {
     let mut parts = meta.splitn(2, |&byte| byte == b'\n');
     (parts.next().unwrap_or_default(), parts.next())
 }
@@ -77,7 +77,7 @@ fn get_header_rejecting_repeats(
 /// The `Content-Type` and `Content-Encoding` for `meta`. A part that is not a valid header value,
 /// which another client may have written, counts as absent. The default type is
 /// `application/octet-stream`.
-pub fn headers(meta: &[u8]) -> (HeaderValue, Option<HeaderValue>) {
+pub(crate) fn headers(meta: &[u8]) -> (HeaderValue, Option<HeaderValue>) {
     let mut lines = meta.split(|&byte| byte == b'\n');
     let mut next = || {
         // HTTP/2 clients reject a response if a value starts or ends with a space or a tab.

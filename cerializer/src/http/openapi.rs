@@ -36,7 +36,7 @@ const COMMON_PROBLEM_STATUSES: [u16; 5] = [400, 414, 431, 501, 503];
 const AUTH_PROBLEM_STATUSES: [u16; 2] = [401, 403];
 
 /// The response to `/openapi.json`: the OpenAPI description, which is built once.
-pub fn document() -> Reply {
+pub(crate) fn document() -> Reply {
     static SPEC_JSON: LazyLock<Vec<u8>> = LazyLock::new(|| envelope::json(&build_spec()));
     whole(StatusCode::OK, "application/json", SPEC_JSON.as_slice())
 }
@@ -48,7 +48,7 @@ pub(crate) fn short_document() -> Reply {
 }
 
 /// The response to `/docs`: the HTML page that shows the API.
-pub fn page() -> Reply {
+pub(crate) fn page() -> Reply {
     let mut reply = whole(StatusCode::OK, "text/html; charset=utf-8", DOCS_PAGE_HTML);
     reply
         .headers_mut()

@@ -15,18 +15,18 @@ use crate::key::Key;
 
 /// A key and the action to apply to it.
 #[derive(PartialEq, Eq, Debug)]
-pub struct Operation<'a> {
+pub(crate) struct Operation<'a> {
     /// The key's database.
-    pub database: Database,
+    pub(crate) database: Database,
     /// The key's bytes.
-    pub key: Cow<'a, [u8]>,
+    pub(crate) key: Cow<'a, [u8]>,
     /// The action to apply.
-    pub action: Action<'a>,
+    pub(crate) action: Action<'a>,
 }
 
 /// An atomic action on a key.
 #[derive(PartialEq, Eq, Debug)]
-pub enum Action<'a> {
+pub(crate) enum Action<'a> {
     /// Reads.
     Get,
     /// Reads and deletes.
@@ -47,16 +47,16 @@ pub enum Action<'a> {
 
 /// The expiry and metadata to store with a value.
 #[derive(PartialEq, Eq, Debug)]
-pub struct Put {
+pub(crate) struct Put {
     /// When the entry expires.
-    pub expiry: Expiry,
+    pub(crate) expiry: Expiry,
     /// Content type and encoding: see [`super::meta`].
-    pub meta: bytes::Bytes,
+    pub(crate) meta: bytes::Bytes,
 }
 
 impl Put {
     /// Builds the native request that stores `value`.
-    pub fn set<'a>(&'a self, value: Value<'a>, condition: Condition) -> Set<'a> {
+    pub(crate) fn set<'a>(&'a self, value: Value<'a>, condition: Condition) -> Set<'a> {
         Set { value, condition, expiry: self.expiry, meta: &self.meta }
     }
 }
@@ -67,7 +67,7 @@ impl<'a> Operation<'a> {
     /// # Errors
     ///
     /// The operation is unknown, or the request has an argument that the operation would ignore.
-    pub fn of<B>(request: &Request<B>, body: &'a [u8]) -> Result<Self, Problem> {
+    pub(crate) fn of<B>(request: &Request<B>, body: &'a [u8]) -> Result<Self, Problem> {
         let key = route::key(request.uri().path());
         let key = key.map_err(|error| Problem::new(Kind::BadKey, error))?;
         let [op, by, ttl] = query::parse(request.uri().query(), ["op", "by", "ttl"])?;
@@ -84,12 +84,12 @@ impl<'a> Operation<'a> {
     }
 
     /// Its key, with the database.
-    pub fn target(&self) -> Key<'_> {
+    pub(crate) fn target(&self) -> Key<'_> {
         Key { database: self.database, name: &self.key }
     }
 
     /// The length of the value that it writes; 0 if it has none.
-    pub fn value_bytes(&self) -> usize {
+    pub(crate) fn value_bytes(&self) -> usize {
         match &self.action {
             Action::Put(value, ..) | Action::Append(value) => value.len(),
             Action::PutLong(value, ..) => value.bytes(),
@@ -103,7 +103,7 @@ impl<'a> Operation<'a> {
 /// # Errors
 ///
 /// `text` is not a valid time to live.
-pub fn expiry(text: &[u8]) -> Result<Expiry, Problem> {
+pub(crate) fn expiry(text: &[u8]) -> Result<Expiry, Problem> {
     let bad = |error| Problem::bad_request(format!("ttl={:?}: {error}", query::shown(text)));
     ttl::parse(text).map(Expiry::InMs).map_err(bad)
 }

@@ -13,15 +13,15 @@ use super::tag;
 
 /// An error to report to the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Problem {
+pub(crate) struct Problem {
     /// The problem type.
-    pub kind: Kind,
+    pub(crate) kind: Kind,
     /// What was found and what to do about it.
-    pub detail: String,
+    pub(crate) detail: String,
     /// The current version, for [`Kind::VersionMismatch`]; `None` if the key does not exist.
-    pub current: Option<u64>,
+    pub(crate) current: Option<u64>,
     /// The methods that the path takes, for [`Kind::MethodNotAllowed`].
-    pub allow: &'static str,
+    pub(crate) allow: &'static str,
     /// The length of the value, for [`Kind::OutOfRange`].
     value_bytes: u64,
     /// The line at which an import has stopped.
@@ -56,7 +56,7 @@ enum Fault {
 impl Problem {
     /// A problem with its detail.
     #[expect(clippy::needless_pass_by_value, reason = "most callers pass a temporary")]
-    pub fn new(kind: Kind, detail: impl ToString) -> Self {
+    pub(crate) fn new(kind: Kind, detail: impl ToString) -> Self {
         Self {
             kind,
             detail: detail.to_string(),
@@ -76,19 +76,19 @@ impl Problem {
     }
 
     /// A malformed request.
-    pub fn bad_request(detail: impl ToString) -> Self {
+    pub(crate) fn bad_request(detail: impl ToString) -> Self {
         Self::new(Kind::BadRequest, detail)
     }
 
     /// The requested range is outside a value of `value_bytes` bytes.
-    pub fn out_of_range(value_bytes: u64) -> Self {
+    pub(crate) fn out_of_range(value_bytes: u64) -> Self {
         let detail = format!("the value has {value_bytes} bytes; offsets start at 0");
         Self { value_bytes, ..Self::new(Kind::OutOfRange, detail) }
     }
 
     /// Adds the number of the line at which an import stopped.
     #[must_use]
-    pub fn at_line(self, line: u64) -> Self {
+    pub(crate) fn at_line(self, line: u64) -> Self {
         let before = if line > 1 { " (the lines before it are stored)" } else { "" };
         let detail = format!("line {line}: {}{before}", self.detail);
         Self { line: Some(line), detail, fault: None, ..self }
@@ -104,17 +104,17 @@ impl Problem {
 
     /// Adds the member `error`, the only one that Upstash's clients read.
     #[must_use]
-    pub fn with_error(self) -> Self {
+    pub(crate) fn with_error(self) -> Self {
         Self { adds_upstash_error_field: true, ..self }
     }
 
     /// There is no such key.
-    pub fn no_such_key() -> Self {
+    pub(crate) fn no_such_key() -> Self {
         Self::new(Kind::NoSuchKey, "there is no such key, or it has expired")
     }
 
     /// The 412 for a failed precondition. `current` is the key's version; `None` if it is absent.
-    pub fn version_mismatch(current: Option<u64>) -> Self {
+    pub(crate) fn version_mismatch(current: Option<u64>) -> Self {
         let detail = match current {
             Some(_) => {
                 "precondition failed (a weak W/ tag never satisfies If-Match): read the key again"
@@ -125,14 +125,14 @@ impl Problem {
     }
 
     /// The path does not take this method.
-    pub fn method_not_allowed(allow: &'static str) -> Self {
+    pub(crate) fn method_not_allowed(allow: &'static str) -> Self {
         let detail = format!("this path allows {allow}");
         Self { allow, ..Self::new(Kind::MethodNotAllowed, detail) }
     }
 
     /// The HTTP response, with the header that its kind needs (`WWW-Authenticate`, `Allow`,
     /// `Content-Range`, `Accept-Patch` or `Retry-After`), and any current version as `ETag`.
-    pub fn reply(&self) -> Reply {
+    pub(crate) fn reply(&self) -> Reply {
         let status = self.kind.parts().1;
         let mut reply = reply::whole(status, MEDIA_TYPE, self.body());
         let headers = reply.headers_mut();
@@ -163,7 +163,7 @@ impl Problem {
 
     /// [`Self::reply`] as raw HTTP/1.1 bytes, for a connection that closes afterwards. Of the
     /// kind's headers, only `Retry-After` is included.
-    pub fn to_closing_response(&self) -> Vec<u8> {
+    pub(crate) fn to_closing_response(&self) -> Vec<u8> {
         let status = self.kind.parts().1;
         let headers = if status == StatusCode::SERVICE_UNAVAILABLE {
             "cache-control: no-store\r\nretry-after: 1\r\n"
@@ -174,7 +174,7 @@ impl Problem {
     }
 
     /// Appends the problem as a JSON object.
-    pub fn append(&self, to: &mut Vec<u8>) {
+    pub(crate) fn append(&self, to: &mut Vec<u8>) {
         append(&self.to_problem_json(), to);
     }
 
@@ -207,7 +207,7 @@ impl From<BadQuery> for Problem {
 
 /// What went wrong. The problem type is `urn:piccolo:problem:` followed by the name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// An invalid parameter or header.
     BadRequest,
     /// The key in the path is empty, too long or badly escaped, or its database does not exist.
@@ -309,7 +309,7 @@ const KINDS: [(Kind, &str, u16, &str); 31] = [
 
 impl Kind {
     /// The type's name and its HTTP status.
-    pub fn parts(self) -> (&'static str, StatusCode) {
+    pub(crate) fn parts(self) -> (&'static str, StatusCode) {
         let (_, name, status, _) = KINDS[self as usize];
         (name, StatusCode::from_u16(status).expect("each status has three digits"))
     }

@@ -6,7 +6,7 @@ use super::percent::{self, BadPercent};
 
 /// Why parameters are refused.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum BadQuery {
+pub(crate) enum BadQuery {
     /// A parameter that the path does not take.
     #[error("unknown parameter {name:?} (valid parameters: {known})")]
     Unknown {
@@ -46,7 +46,7 @@ pub enum BadQuery {
 /// # Errors
 ///
 /// A parameter is unknown, repeated, or not percent-encoded.
-pub fn parse<'a, const N: usize>(
+pub(crate) fn parse<'a, const N: usize>(
     query: Option<&'a str>,
     known: [&'static str; N],
 ) -> Result<[Option<Cow<'a, [u8]>>; N], BadQuery> {
@@ -74,7 +74,7 @@ pub fn parse<'a, const N: usize>(
 /// # Errors
 ///
 /// The value is not a 64-bit decimal number. The error carries the hint `wanted`.
-pub fn number(
+pub(crate) fn number(
     name: &'static str,
     value: Option<&[u8]>,
     default: u64,
@@ -89,7 +89,7 @@ pub fn number(
 }
 
 /// Truncates untrusted bytes for use in a message.
-pub fn shown(bytes: &[u8]) -> String {
+pub(crate) fn shown(bytes: &[u8]) -> String {
     const ERROR_EXCERPT_BYTES_MAX: usize = 60;
     let cut = bytes.get(..ERROR_EXCERPT_BYTES_MAX).unwrap_or(bytes);
     String::from_utf8_lossy(cut).into_owned()

@@ -9,7 +9,7 @@ use super::tag;
 
 /// The requested range, before the length of the value is known.
 #[derive(Debug)]
-pub struct RequestedRange {
+pub(crate) struct RequestedRange {
     span: ByteRangeSpec,
     /// `If-Range`: the tag of the version of which the client has the other parts.
     if_range: Option<HeaderValue>,
@@ -27,7 +27,7 @@ enum ByteRangeSpec {
 impl RequestedRange {
     /// Parses the headers. Multiple ranges, other units and invalid syntax give `None`: every
     /// client must accept the whole value as a response.
-    pub fn of(headers: &HeaderMap) -> Option<Self> {
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
         let (unit, span) = headers.get(RANGE)?.to_str().ok()?.split_once('=')?;
         let span = match span.trim().split_once('-')? {
             ("", count) => ByteRangeSpec::Suffix(parse_saturating_u64(count)?),
@@ -46,7 +46,7 @@ impl RequestedRange {
     /// # Errors
     ///
     /// The range is outside the value.
-    pub fn part(&self, version: u64, bytes: u64) -> Result<Option<Range<u64>>, Problem> {
+    pub(crate) fn part(&self, version: u64, bytes: u64) -> Result<Option<Range<u64>>, Problem> {
         if self.if_range.as_ref().is_some_and(|etag| *etag != tag::value(version)) {
             return Ok(None);
         }

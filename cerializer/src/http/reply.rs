@@ -9,11 +9,11 @@ use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
 
 /// An HTTP response.
-pub type Reply = Response<Body>;
+pub(crate) type Reply = Response<Body>;
 
 /// A response body: in memory, or streamed in chunks.
 #[derive(Debug)]
-pub struct Body {
+pub(crate) struct Body {
     inner: BodyContent,
     /// A guard that is dropped with the body.
     _guard: Option<Box<dyn std::fmt::Debug>>,
@@ -27,7 +27,7 @@ enum BodyContent {
 }
 
 /// The source of a streamed body.
-pub trait ChunkSource: std::fmt::Debug {
+pub(crate) trait ChunkSource: std::fmt::Debug {
     /// The next chunk, which is never empty; `None` at the end.
     ///
     /// # Errors
@@ -58,23 +58,23 @@ impl ChunkSource for tokio::sync::mpsc::Receiver<std::io::Result<Bytes>> {
 
 impl Body {
     /// A body of these bytes.
-    pub fn whole(bytes: impl Into<Bytes>) -> Self {
+    pub(crate) fn whole(bytes: impl Into<Bytes>) -> Self {
         Self { inner: BodyContent::Whole(bytes.into()), _guard: None }
     }
 
     /// A streamed body.
-    pub fn streamed(source: impl ChunkSource + 'static) -> Self {
+    pub(crate) fn streamed(source: impl ChunkSource + 'static) -> Self {
         Self { inner: BodyContent::Streamed(Box::pin(source)), _guard: None }
     }
 
     /// Whether the body is streamed.
-    pub fn is_streamed(&self) -> bool {
+    pub(crate) fn is_streamed(&self) -> bool {
         matches!(self.inner, BodyContent::Streamed(_))
     }
 
     /// Attaches a guard that lives as long as the body.
     #[must_use]
-    pub fn holding(self, guard: impl std::fmt::Debug + 'static) -> Self {
+    pub(crate) fn holding(self, guard: impl std::fmt::Debug + 'static) -> Self {
         Self { _guard: Some(Box::new(guard)), ..self }
     }
 }
@@ -111,14 +111,18 @@ impl hyper::body::Body for Body {
 }
 
 /// A response without a body.
-pub fn empty(status: StatusCode) -> Reply {
+pub(crate) fn empty(status: StatusCode) -> Reply {
     let mut reply = Response::new(Body::whole(Bytes::new()));
     *reply.status_mut() = status;
     reply
 }
 
 /// An uncacheable response with `body` and its `content_type`.
-pub fn whole(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Reply {
+pub(crate) fn whole(
+    status: StatusCode,
+    content_type: &'static str,
+    body: impl Into<Bytes>,
+) -> Reply {
     let mut reply = Response::new(Body::whole(body));
     *reply.status_mut() = status;
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

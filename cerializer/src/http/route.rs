@@ -15,7 +15,7 @@ pub(super) const CHANNEL_PREFIX: &str = "/v1/channels/";
 
 /// A path that is served.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Route {
+pub(crate) enum Route {
     /// `/v1/kv/{key}`
     Kv,
     /// `/v1/keys`: lists the keys, page by page.
@@ -74,7 +74,7 @@ pub enum Route {
 
 impl Route {
     /// Every route.
-    pub const ALL: [Self; 27] = [
+    pub(crate) const ALL: [Self; 27] = [
         Self::Kv,
         Self::Keys,
         Self::Members,
@@ -105,7 +105,7 @@ impl Route {
     ];
 
     /// The routes that also exist [with a database prefix](in_database), beside the collections.
-    pub const OF_DATABASES: [Self; 8] = [
+    pub(crate) const OF_DATABASES: [Self; 8] = [
         Self::Kv,
         Self::Keys,
         Self::Batch,
@@ -125,7 +125,7 @@ impl Route {
     ];
 
     /// The route of `path`.
-    pub fn of(path: &str) -> Self {
+    pub(crate) fn of(path: &str) -> Self {
         if split_kv_path(path).is_some() {
             return Self::Kv;
         }
@@ -159,12 +159,12 @@ impl Route {
     }
 
     /// The type of collection that it serves, if any.
-    pub fn collection_kind(self) -> Option<Kind> {
+    pub(crate) fn collection_kind(self) -> Option<Kind> {
         Self::COLLECTIONS.into_iter().find_map(|(route, kind)| (route == self).then_some(kind))
     }
 
     /// The path with placeholders, which is also the metric label.
-    pub fn template(self) -> &'static str {
+    pub(crate) fn template(self) -> &'static str {
         match self {
             Self::Kv => "/v1/kv/{key}",
             Self::Keys => "/v1/keys",
@@ -197,7 +197,7 @@ impl Route {
     }
 
     /// The methods it takes, as `Allow` lists them.
-    pub fn allow(self) -> &'static str {
+    pub(crate) fn allow(self) -> &'static str {
         match self {
             Self::Kv | Self::Hash | Self::List | Self::Set | Self::SortedSet => {
                 "GET, HEAD, PUT, DELETE, POST"
@@ -216,31 +216,31 @@ impl Route {
     }
 
     /// Whether the route needs no token: the health checks and the documentation.
-    pub fn is_open(self, method: &Method) -> bool {
+    pub(crate) fn is_open(self, method: &Method) -> bool {
         matches!(self, Self::Live | Self::Ready | Self::OpenApi | Self::ShortOpenApi | Self::Docs)
             || (self == Self::Root && method.is_safe())
     }
 
     /// Whether the route belongs to the Upstash-compatible API.
-    pub fn takes_commands(self) -> bool {
+    pub(crate) fn takes_commands(self) -> bool {
         matches!(self, Self::Root | Self::Command | Self::Pipeline | Self::Transaction)
             || self.is_upstash_subscription()
     }
 
     /// Such a request only reads, although its method is POST.
-    pub fn is_upstash_subscription(self) -> bool {
+    pub(crate) fn is_upstash_subscription(self) -> bool {
         matches!(self, Self::UpstashChannels | Self::UpstashPatterns)
     }
 
     /// Whether it responds with server-sent events.
-    pub fn is_event_stream(self) -> bool {
+    pub(crate) fn is_event_stream(self) -> bool {
         matches!(self, Self::Channels | Self::Watch)
     }
 }
 
 /// Why a path names no key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum BadKey {
+pub(crate) enum BadKey {
     /// Nothing follows `/v1/kv/`.
     #[error("the key is empty: write /v1/kv/KEY")]
     Empty,
@@ -271,7 +271,7 @@ fn parse_database(database: &str) -> Result<Database, BadKey> {
 }
 
 /// The template of `route`, with a database in it.
-pub fn in_database(route: Route) -> String {
+pub(crate) fn in_database(route: Route) -> String {
     format!("{}{}", Route::Command.template(), route.template().trim_start_matches("/v1"))
 }
 
@@ -280,7 +280,7 @@ pub fn in_database(route: Route) -> String {
 /// # Errors
 ///
 /// There is no such database.
-pub fn database(path: &str) -> Result<Database, Problem> {
+pub(crate) fn database(path: &str) -> Result<Database, Problem> {
     let Some((database, _)) = split_database_from_path(path) else { return Ok(Database::FIRST) };
     parse_database(database).map_err(Problem::bad_request)
 }
@@ -317,7 +317,7 @@ pub(crate) fn typed_key(path: &str) -> Result<OwnedKey, Problem> {
 ///
 /// The key is empty, longer than `limits::KEY_BYTES_MAX` or not percent-encoded, or its database
 /// does not exist.
-pub fn key(path: &str) -> Result<OwnedKey, BadKey> {
+pub(crate) fn key(path: &str) -> Result<OwnedKey, BadKey> {
     let (database, text) = split_kv_path(path).ok_or(BadKey::Empty)?;
     decode_key(database, text)
 }

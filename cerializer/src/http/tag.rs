@@ -9,7 +9,7 @@ use hyper::header::HeaderValue;
 const QUOTED_ETAG_BYTES: usize = 18;
 
 /// Maximum tags in one header; a real precondition needs far fewer.
-pub const TAGS_MAX: usize = 64;
+pub(crate) const TAGS_MAX: usize = 64;
 
 /// The suffix after the version in the tag of a JSON envelope.
 const JSON_ETAG_SUFFIX: &str = "-json";
@@ -26,16 +26,16 @@ static HEX_DIGITS_BY_BYTE: [[u8; 2]; 256] = {
 
 /// An HTTP entity tag: a version of a value, and whether it is served raw or as JSON.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Tag {
+pub(crate) struct Tag {
     /// Changes with every write; never 0.
-    pub version: u64,
+    pub(crate) version: u64,
     /// Which representation.
-    pub form: Form,
+    pub(crate) form: Form,
 }
 
 /// The representation in which a value is served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Form {
+pub(crate) enum Form {
     /// The raw value, as it was stored.
     AsIs,
     /// The JSON envelope, with the time to live in milliseconds that it reports.
@@ -44,7 +44,7 @@ pub enum Form {
 
 impl Tag {
     /// The value of the `ETag` header.
-    pub fn value(self) -> HeaderValue {
+    pub(crate) fn value(self) -> HeaderValue {
         let text = match self.form {
             Form::AsIs => return value(self.version),
             Form::Json(None) => format!("\"{}{JSON_ETAG_SUFFIX}\"", text(self.version)),
@@ -74,7 +74,7 @@ impl Tag {
 
 /// What `If-Match` or `If-None-Match` names.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Tags {
+pub(crate) enum Tags {
     /// `*`: any existing version.
     Any,
     /// A list of tags. Tags that are not ours are left out, since they can match nothing.
@@ -83,7 +83,7 @@ pub enum Tags {
 
 /// The comparison function, which decides whether weak tags match.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Compare {
+pub(crate) enum Compare {
     /// `If-Match`: a weak tag matches nothing.
     Strong,
     /// `If-None-Match`: a weak tag matches as a strong one does.
@@ -93,16 +93,16 @@ pub enum Compare {
 /// The header is not a list of entity tags.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("write * or at most {TAGS_MAX} quoted ETags, separated by commas")]
-pub struct BadTags;
+pub(crate) struct BadTags;
 
 /// The `ETag` header for the raw value at `version`.
-pub fn value(version: u64) -> HeaderValue {
+pub(crate) fn value(version: u64) -> HeaderValue {
     // Hex digits and quotes are always a legal value, so the fallback is never used.
     HeaderValue::from_bytes(&quoted(version)).unwrap_or(const { HeaderValue::from_static("") })
 }
 
 /// The digits of `version` in quotes, which is both a tag and a JSON string.
-pub fn quoted(version: u64) -> [u8; QUOTED_ETAG_BYTES] {
+pub(crate) fn quoted(version: u64) -> [u8; QUOTED_ETAG_BYTES] {
     let mut text = [b'"'; QUOTED_ETAG_BYTES];
     write_version_hex(version, &mut text[1..]);
     text
@@ -117,7 +117,7 @@ pub(super) fn write_version_hex(version: u64, text: &mut [u8]) {
 }
 
 /// The digits of `version` without quotes, for JSON and messages.
-pub fn text(version: u64) -> String {
+pub(crate) fn text(version: u64) -> String {
     format!("{version:016x}")
 }
 
@@ -126,7 +126,7 @@ pub fn text(version: u64) -> String {
 /// # Errors
 ///
 /// The lines are not entity tags, or have more than [`TAGS_MAX`].
-pub fn parse<'a>(
+pub(crate) fn parse<'a>(
     lines: impl IntoIterator<Item = &'a HeaderValue>,
     compare: Compare,
 ) -> Result<Option<Tags>, BadTags> {
@@ -184,7 +184,7 @@ fn parse_first_etag(text: &[u8]) -> Option<(bool, &[u8], &[u8])> {
 }
 
 /// Parses 16 lowercase hex digits as a version. No entry has version 0.
-pub fn version(digits: &[u8]) -> Option<u64> {
+pub(crate) fn version(digits: &[u8]) -> Option<u64> {
     let is_lower_hex = digits.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
     let text = std::str::from_utf8(digits).ok().filter(|_| is_lower_hex && digits.len() == 16)?;
     u64::from_str_radix(text, 16).ok().filter(|&version| version != 0)

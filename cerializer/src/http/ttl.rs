@@ -1,7 +1,7 @@
 //! Times to live, such as `60s`.
 
 /// The longest time to live in milliseconds: 100 years, which overflows nowhere.
-pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 60 * 60 * 1000;
+pub(crate) const TTL_MS_MAX: u64 = 100 * 365 * 24 * 60 * 60 * 1000;
 
 /// Units and their milliseconds. `ms` comes first, since it also has the suffix `s`.
 const UNITS: [(&str, u64); 5] =
@@ -10,14 +10,14 @@ const UNITS: [(&str, u64); 5] =
 /// The text is not a valid time to live.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("write a positive integer and a unit (ms, s, m, h or d), such as 60s; at most 36500d")]
-pub struct BadTtl;
+pub(crate) struct BadTtl;
 
 /// Parses a positive integer with a unit into milliseconds.
 ///
 /// # Errors
 ///
 /// The text has another form, or the time is zero or above [`TTL_MS_MAX`].
-pub fn parse(text: &[u8]) -> Result<u64, BadTtl> {
+pub(crate) fn parse(text: &[u8]) -> Result<u64, BadTtl> {
     let (digits, factor) = UNITS
         .iter()
         .find_map(|(unit, factor)| Some((text.strip_suffix(unit.as_bytes())?, *factor)))

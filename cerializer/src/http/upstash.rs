@@ -30,7 +30,7 @@ const REJECTED_ADMIN_COMMANDS: &str = "ACL BGREWRITEAOF BGSAVE CLUSTER CONFIG DE
 
 /// What a request body holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Shape {
+pub(crate) enum Shape {
     /// One command.
     Single,
     /// Independent commands.
@@ -41,12 +41,12 @@ pub enum Shape {
 
 /// One Upstash request: the Redis commands to send, and how to turn their replies into JSON.
 #[derive(Debug)]
-pub struct Call {
+pub(crate) struct Call {
     /// The commands to send to a node.
-    pub commands: Commands,
+    pub(crate) commands: Commands,
     /// The first non-empty first argument among the commands. It is usually a key, so it serves as
     /// a routing hint.
-    pub key: Vec<u8>,
+    pub(crate) key: Vec<u8>,
     shape: Shape,
     /// Whether strings in replies are encoded in base64 (`Upstash-Encoding`).
     base64: bool,
@@ -61,7 +61,7 @@ impl Call {
     /// # Errors
     ///
     /// The body does not have this shape, or a command outside a pipeline is rejected.
-    pub fn of(shape: Shape, headers: &HeaderMap, body: &[u8]) -> Result<Self, Problem> {
+    pub(crate) fn of(shape: Shape, headers: &HeaderMap, body: &[u8]) -> Result<Self, Problem> {
         let (commands, key, rejection_by_command) = Default::default();
         let mut call =
             Self { commands, key, shape, base64: wants_base64(headers)?, rejection_by_command };
@@ -105,7 +105,7 @@ impl Call {
 
     /// The status and body of the response, built from the node's `replies`. The status is 400 if a
     /// single command fails or a transaction is aborted, else 200.
-    pub fn answer(&self, replies: &[u8]) -> (StatusCode, Vec<u8>) {
+    pub(crate) fn answer(&self, replies: &[u8]) -> (StatusCode, Vec<u8>) {
         let mut tokens = resp::tokens(replies).peekable();
         let failure = match (self.shape, tokens.peek()) {
             (Shape::Single, Some(Token::Error(why))) => Some(why.to_vec()),

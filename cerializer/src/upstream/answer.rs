@@ -6,7 +6,7 @@ use piccolo_schema::kv::{self, Reason, Topology, Value};
 
 /// The result of a request: an owned [`kv::Answer`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub(crate) enum Answer {
     /// The stored entry.
     Entry(Entry),
     /// There is no such key.
@@ -49,22 +49,22 @@ pub enum Answer {
 
 /// An entry, with its value only if that was inline in the frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Entry {
+pub(crate) struct Entry {
     /// Changes with every write.
-    pub version: u64,
+    pub(crate) version: u64,
     /// Unix time in milliseconds; 0 for never.
-    pub expires_at_ms: u64,
+    pub(crate) expires_at_ms: u64,
     /// Metadata stored with the value.
-    pub meta: Bytes,
+    pub(crate) meta: Bytes,
     /// Length of the value in bytes, whether the value was sent or not.
-    pub value_bytes: u32,
+    pub(crate) value_bytes: u32,
     /// The value, if it was sent in the frame.
-    pub value: Option<Bytes>,
+    pub(crate) value: Option<Bytes>,
 }
 
 impl Answer {
     /// Copies `answer` out of its frame.
-    pub fn of(answer: &kv::Answer<'_>) -> Self {
+    pub(crate) fn of(answer: &kv::Answer<'_>) -> Self {
         match answer {
             kv::Answer::Entry(entry) => Self::Entry(Entry {
                 version: entry.version,
@@ -95,7 +95,7 @@ impl Answer {
 
 /// Why a request to a node got no answer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// No connection to the node. Nothing was sent.
     #[error("cannot connect: {0}")]
     Connect(String),
@@ -143,7 +143,7 @@ impl Failure {
     }
 
     /// The metric label: one of [`Failure::KINDS`].
-    pub fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Connect(_) => "connect",
             Self::Refused { .. } => "refused",
@@ -155,7 +155,7 @@ impl Failure {
     }
 
     /// The cause as text, to embed in another failure.
-    pub fn why(&self) -> String {
+    pub(crate) fn why(&self) -> String {
         match self {
             Self::Lost { why, .. } => why.clone(),
             other => other.to_string(),
@@ -163,11 +163,11 @@ impl Failure {
     }
 
     /// Every label that [`Failure::kind`] returns.
-    pub const KINDS: [&'static str; 6] =
+    pub(crate) const KINDS: [&'static str; 6] =
         ["connect", "refused", "lost", "timeout", "too-long", "full"];
 
     /// Whether the request may have been executed.
-    pub fn may_have_happened(&self) -> bool {
+    pub(crate) fn may_have_happened(&self) -> bool {
         matches!(self, Self::Lost { sent: true, .. } | Self::Timeout)
     }
 }

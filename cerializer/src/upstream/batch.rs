@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use piccolo_schema::kv::Op;
 
-pub use self::answers::Answers;
+pub(crate) use self::answers::Answers;
 use self::answers::{AnswerCollector, RequestIndexAndSlot};
 use super::answer::{Answer, Failure};
 use super::cluster::{Cluster, NODES_TRIED_MAX, is_local_read, is_read};
@@ -17,7 +17,7 @@ use super::routing::is_among;
 use crate::key::Key;
 
 /// One request of a batch.
-pub trait Call {
+pub(crate) trait Call {
     /// The request's key.
     fn key(&self) -> Key<'_>;
     /// The request's operation.
@@ -55,7 +55,7 @@ impl CallsForConnection {
 impl Cluster {
     /// Like [`Cluster::call`] for each of `calls`. All calls are sent before any is awaited, so
     /// that the calls for one node share a frame. They are executed in any order.
-    pub async fn call_all(&self, calls: &[impl Call]) -> Answers {
+    pub(crate) async fn call_all(&self, calls: &[impl Call]) -> Answers {
         if let Some(node) = self.local_node()
             && calls.iter().all(|call| is_local_read(&call.op()))
             && let Some(answers) = Box::pin(self.try_local_node(read_all_at(node, calls))).await

@@ -19,7 +19,7 @@ use crate::key::Key;
 
 /// A connection, past its handshake, that is idle or carries one body.
 #[derive(Debug)]
-pub struct BodyConnection {
+pub(crate) struct BodyConnection {
     socket: Socket<Stream>,
     /// Chunks that were received but not yet returned.
     chunks: VecDeque<Bytes>,
@@ -40,7 +40,7 @@ impl BodyConnection {
 
     /// Whether the connection can be reused: nothing is in flight, and the node has neither closed
     /// it nor sent anything unexpected.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         let conversation = &self.socket.conversation;
         let done = conversation.unanswered() == 0 && conversation.value_owing() == 0;
         done && self.left == 0 && is_silent(self.socket.stream.socket())
@@ -51,7 +51,12 @@ impl BodyConnection {
     /// # Errors
     ///
     /// The connection broke. Nothing was executed.
-    pub async fn begin(&mut self, key: Key<'_>, set: Set<'_>, bytes: u32) -> Result<(), Failure> {
+    pub(crate) async fn begin(
+        &mut self,
+        key: Key<'_>,
+        set: Set<'_>,
+        bytes: u32,
+    ) -> Result<(), Failure> {
         let set = Set { value: Value::Behind(bytes), ..set };
         queue_request(&mut self.socket.conversation, key, Op::Set(set))?;
         self.socket.flush().await.map_err(|error| failure_before_send(&error))
@@ -62,7 +67,7 @@ impl BodyConnection {
     /// # Errors
     ///
     /// The connection broke. Nothing was executed, since the value is incomplete.
-    pub async fn send(&mut self, chunk: &[u8]) -> Result<(), Failure> {
+    pub(crate) async fn send(&mut self, chunk: &[u8]) -> Result<(), Failure> {
         self.socket.stream.write_all(chunk).await.map_err(|error| failure_before_send(&error))?;
         self.socket.conversation.value_sent(chunk.len() as u64);
         self.socket.stream.flush().await.map_err(|error| failure_before_send(&error))
@@ -73,7 +78,7 @@ impl BodyConnection {
     /// # Errors
     ///
     /// The connection broke; the value may have been stored.
-    pub async fn finish(&mut self) -> Result<Answer, Failure> {
+    pub(crate) async fn finish(&mut self) -> Result<Answer, Failure> {
         loop {
             if let Some(answer) = self.receive().await? {
                 return Ok(answer);
@@ -87,19 +92,22 @@ impl BodyConnection {
     /// # Errors
     ///
     /// The connection broke.
-    pub async fn get(&mut self, key: Key<'_>) -> Result<Answer, Failure> {
+    pub(crate) async fn get(&mut self, key: Key<'_>) -> Result<Answer, Failure> {
         queue_request(&mut self.socket.conversation, key, Op::Get(GetKind::Whole))?;
         self.socket.flush().await.map_err(|error| failure_after_send(&error))?;
         self.finish().await
     }
 
     /// Bytes of the value that are still to be returned.
-    pub fn left(&self) -> u64 {
+    pub(crate) fn left(&self) -> u64 {
         self.left
     }
 
     /// The next chunk of the value; `None` at its end.
-    pub fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Failure>>> {
+    pub(crate) fn poll_chunk(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Failure>>> {
         loop {
             if let Some(chunk) = self.chunks.pop_front() {
                 self.left -= chunk.len() as u64;

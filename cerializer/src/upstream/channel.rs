@@ -35,24 +35,24 @@ const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// The settings of a connection to a node.
 #[derive(Clone, Debug)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     /// The node's address, as `HOST:PORT`.
-    pub address: String,
+    pub(crate) address: String,
     /// Maximum requests in flight on one connection.
-    pub requests_max: usize,
+    pub(crate) requests_max: usize,
     /// How long the node may take to answer.
-    pub node_timeout: Duration,
+    pub(crate) node_timeout: Duration,
     /// The shared coarse clock.
-    pub clock: Clock,
+    pub(crate) clock: Clock,
 }
 
 /// A pipelined connection to one node that many small requests share. It never recovers from a
 /// failure.
 #[derive(Clone, Debug)]
-pub struct Channel(Rc<RefCell<ChannelState>>);
+pub(crate) struct Channel(Rc<RefCell<ChannelState>>);
 
 /// Resolves to the answer. Dropping it discards the answer but does not cancel the request.
-pub type Pending = oneshot::Receiver<Result<Answer, Failure>>;
+pub(crate) type Pending = oneshot::Receiver<Result<Answer, Failure>>;
 
 /// The state that the users of a channel share with the task that does its I/O.
 #[derive(Debug)]
@@ -141,7 +141,7 @@ impl Channel {
     /// # Errors
     ///
     /// Too many requests are in flight, or the connection has failed. Nothing was sent.
-    pub fn send(&self, key: Key<'_>, slot: Slot, op: Op<'_>) -> Result<Pending, Failure> {
+    pub(crate) fn send(&self, key: Key<'_>, slot: Slot, op: Op<'_>) -> Result<Pending, Failure> {
         let mut state = self.0.borrow_mut();
         state.encode_request(key, op)?;
         let (sender, pending) = oneshot::channel();
@@ -171,25 +171,26 @@ impl Channel {
     }
 
     /// Whether the channel still accepts requests.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.0.borrow().conversation.is_ok()
     }
 
-    /// Detects head-of-line blocking: `Some` if the oldest request has waited so long that new ones
-    /// should not queue behind it. Holds that request's slot, if it has a key.
-    pub fn stalled(&self) -> Option<Option<Slot>> {
+    /// Detects head-of-line blocking: the oldest request has waited so long that new ones should
+    /// not queue behind it.
+    pub(crate) fn is_stalled(&self) -> bool {
         let state = self.0.borrow();
-        let oldest = state.in_flight.front()?;
-        state
-            .endpoint
-            .clock
-            .passed(oldest.queued_at_ms, STALL_THRESHOLD)
-            .then(|| oldest.requester.oldest_request_slot())
+        let oldest = state.in_flight.front();
+        oldest.is_some_and(|it| state.endpoint.clock.passed(it.queued_at_ms, STALL_THRESHOLD))
+    }
+
+    /// The slot of the oldest request, if that has a key.
+    pub(crate) fn oldest_request_slot(&self) -> Option<Slot> {
+        self.0.borrow().in_flight.front()?.requester.oldest_request_slot()
     }
 
     /// Fails the connection if the oldest request has timed out. Answers arrive in order, so the
     /// later requests would get none either.
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         let mut state = self.0.borrow_mut();
         let endpoint = &state.endpoint;
         let timed_out = state.in_flight.front().is_some_and(|oldest| {
@@ -201,13 +202,13 @@ impl Channel {
     }
 
     /// Fails the connection at once, as if it had broken, so that reads are retried on other nodes.
-    pub fn abandon(&self) {
+    pub(crate) fn abandon(&self) {
         let why = "the cluster reports the node as dead".to_owned();
         self.0.borrow_mut().fail_connection_and_requests(&Failure::Lost { sent: false, why });
     }
 
     /// Closes the connection once no request is in flight.
-    pub fn retire(&self) {
+    pub(crate) fn retire(&self) {
         let mut state = self.0.borrow_mut();
         state.closes_when_drained = true;
         state.wake();

@@ -25,7 +25,7 @@ use crate::config::Config;
 use crate::key::Key;
 
 /// Interval between topology refreshes while nothing fails.
-pub const REFRESH: Duration = Duration::from_secs(5);
+pub(crate) const REFRESH: Duration = Duration::from_secs(5);
 
 /// Delay of the next topology refresh after a failure.
 const TOPOLOGY_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -44,9 +44,9 @@ const TOPOLOGY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The cluster as a client sees it: routes requests, fails over, and keeps the topology fresh.
 /// All its connections log in with the same credentials.
 #[derive(Debug)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     /// The pool of idle RESP connections.
-    pub idle: redis::IdlePool,
+    pub(crate) idle: redis::IdlePool,
     pub(crate) connector: Rc<Connector>,
     shared: Rc<SharedState>,
     /// The cluster to which the connections in `routing` lead.
@@ -135,7 +135,7 @@ impl Cluster {
     /// # Errors
     ///
     /// The failure of the last node tried.
-    pub async fn call(&self, key: Key<'_>, op: Op<'_>) -> Result<Answer, Failure> {
+    pub(crate) async fn call(&self, key: Key<'_>, op: Op<'_>) -> Result<Answer, Failure> {
         let slot = key.slot();
         if let Some(node) = self.local_node().filter(|_| is_local_read(&op)) {
             let read = async {
@@ -176,7 +176,7 @@ impl Cluster {
     /// # Errors
     ///
     /// No node can be reached.
-    pub async fn body_connection(
+    pub(crate) async fn body_connection(
         &self,
         key: Key<'_>,
     ) -> Result<(Rc<Node>, BodyConnection), Failure> {
@@ -231,7 +231,7 @@ impl Cluster {
     /// # Errors
     ///
     /// No node can be reached.
-    pub async fn redis(&self, key: Key<'_>) -> Result<redis::Connection, Failure> {
+    pub(crate) async fn redis(&self, key: Key<'_>) -> Result<redis::Connection, Failure> {
         if self.is_closed.get() {
             self.idle.shrink_to(0);
         }
@@ -301,7 +301,7 @@ impl Cluster {
     }
 
     /// Refreshes the topology periodically, and soon after a failure. Never returns.
-    pub async fn refresh_topology(self: Rc<Self>) {
+    pub(crate) async fn refresh_topology(self: Rc<Self>) {
         loop {
             let fetched = self.fetch_topology().await;
             if fetched.is_err() {
@@ -388,25 +388,25 @@ impl Cluster {
     }
 
     /// Whether the topology is recent and at least one node is connected.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.topology_refreshed_at_ms.get().is_some_and(|at| !self.clock.passed(at, REFRESH * 2))
             && self.routing.borrow().nodes().any(|node| node.is_open())
     }
 
     /// The members of the last topology, each with the number of slots that it leads.
-    pub fn members(&self) -> Vec<(kv::Node, usize)> {
+    pub(crate) fn members(&self) -> Vec<(kv::Node, usize)> {
         self.routing.borrow().members()
     }
 
     /// The addresses of all known nodes, seeds included.
-    pub fn addresses(&self) -> Vec<String> {
+    pub(crate) fn addresses(&self) -> Vec<String> {
         self.routing.borrow().nodes().map(|node| node.address().to_owned()).collect()
     }
 
     /// Periodic check: drops closed idle RESP connections, fails timed-out connections, and
     /// replaces stalled ones and marks their slots as suspect. If a node has stalled connections,
     /// fails their requests if it is reported dead, and else schedules a topology refresh.
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         self.forget_replaced_cluster();
         self.apply_latest_topology();
         self.idle.check();
@@ -427,18 +427,18 @@ impl Cluster {
     }
 
     /// The number of open connections to nodes, except dedicated ones that are in use.
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         let native: usize = self.routing.borrow().nodes().map(|node| node.connections()).sum();
         native + self.idle.count()
     }
 
     /// The number of failures of each kind.
-    pub fn failures(&self) -> BTreeMap<&'static str, u64> {
+    pub(crate) fn failures(&self) -> BTreeMap<&'static str, u64> {
         self.shared.failures.borrow().clone()
     }
 
     /// Counts a failure and schedules an early topology refresh.
-    pub fn record_failure(&self, failure: &Failure) {
+    pub(crate) fn record_failure(&self, failure: &Failure) {
         *self.shared.failures.borrow_mut().entry(failure.kind()).or_default() += 1;
         self.shared.topology_refresh_needed.notify_one();
     }

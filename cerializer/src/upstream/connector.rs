@@ -29,7 +29,7 @@ pub(crate) struct Connector {
     pub(crate) credentials: Credentials,
     tls: Option<ClientTls>,
     /// Once its cluster changes, the connections to the previous one must not be used.
-    pub(super) guard: ClusterGuard,
+    pub(crate) guard: ClusterGuard,
 }
 
 impl Connector {

@@ -4,7 +4,7 @@
 /// and a node holds a request that it cannot serve for 5 s. Lanes keep requests that the node can
 /// answer locally from queuing behind those that may wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Lane {
+pub(crate) enum Lane {
     /// Keys that the node leads, and topology requests.
     Led,
     /// Requests that the node must forward to other nodes.
@@ -15,5 +15,5 @@ pub enum Lane {
 
 impl Lane {
     /// Every lane, indexed by its discriminant.
-    pub const ALL: [Self; 3] = [Self::Led, Self::Forwarded, Self::Doubted];
+    pub(crate) const ALL: [Self; 3] = [Self::Led, Self::Forwarded, Self::Doubted];
 }

@@ -33,7 +33,7 @@ const STALLED_CHANNELS_MAX: usize = 8;
 
 /// A node and cerializer's connections to it.
 #[derive(Debug)]
-pub struct Node {
+pub(crate) struct Node {
     endpoint: Endpoint,
     connector: Rc<Connector>,
     connection_by_lane: [LaneConnection; Lane::ALL.len()],
@@ -75,17 +75,17 @@ impl Node {
     }
 
     /// The node's address, as `HOST:PORT`.
-    pub fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.endpoint.address
     }
 
     /// Whether the main lane is connected, so that a request can be sent at once.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.channel(Lane::Led).is_some()
     }
 
     /// The number of open connections: shared, stalled, and idle ones for bodies.
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         let shared = Lane::ALL.into_iter().filter_map(|lane| self.channel(lane)).count();
         shared + self.stalled_channels.borrow().len() + self.idle.borrow().len()
     }
@@ -100,7 +100,7 @@ impl Node {
     /// # Errors
     ///
     /// The request got no answer.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         lane: Lane,
         key: Key<'_>,
@@ -151,7 +151,7 @@ impl Node {
     /// # Errors
     ///
     /// The node cannot be reached.
-    pub async fn body_connection(&self) -> Result<BodyConnection, Failure> {
+    pub(crate) async fn body_connection(&self) -> Result<BodyConnection, Failure> {
         while let Some(connection) = self.idle.borrow_mut().pop() {
             if connection.is_idle() {
                 return Ok(connection);
@@ -167,7 +167,7 @@ impl Node {
     /// # Errors
     ///
     /// The node cannot be reached, or refuses.
-    pub async fn redis(&self, idle: &redis::IdlePool) -> Result<redis::Connection, Failure> {
+    pub(crate) async fn redis(&self, idle: &redis::IdlePool) -> Result<redis::Connection, Failure> {
         if let Some(connection) = idle.take_for(self.address(), &self.connector) {
             return Ok(connection);
         }
@@ -179,7 +179,7 @@ impl Node {
 
     /// Returns a connection to the pool after its body is complete. Drops it instead if it is not
     /// idle, the pool is full, or the node is no longer a member.
-    pub fn put_back(&self, connection: BodyConnection) {
+    pub(crate) fn put_back(&self, connection: BodyConnection) {
         let mut idle = self.idle.borrow_mut();
         if idle.len() < IDLE_BODY_CONNECTIONS_MAX
             && !self.is_removed_from_cluster.get()
@@ -191,7 +191,7 @@ impl Node {
 
     /// Periodic check for stalled and timed-out requests. A stalled connection is replaced by a new
     /// one, and the slot of the request that blocks it is passed to `mark_suspect`.
-    pub fn check(self: &Rc<Self>, mut mark_suspect: impl FnMut(Slot)) {
+    pub(crate) fn check(self: &Rc<Self>, mut mark_suspect: impl FnMut(Slot)) {
         self.stalled_channels.borrow_mut().retain(|channel| {
             channel.check();
             channel.is_open()
@@ -200,20 +200,20 @@ impl Node {
             let Some(channel) = self.channel(lane) else { continue };
             channel.check();
             // Requests for suspect slots may block each other: that is what their lane is for.
-            if let (Some(slot), true) = (channel.stalled(), lane != Lane::Doubted) {
-                slot.into_iter().for_each(&mut mark_suspect);
+            if lane != Lane::Doubted && channel.is_stalled() {
+                channel.oldest_request_slot().into_iter().for_each(&mut mark_suspect);
                 self.replace_stalled_channel(lane, channel);
             }
         }
     }
 
     /// Whether any connection was replaced because it stalled, and is still waiting.
-    pub fn has_stalled_connections(&self) -> bool {
+    pub(crate) fn has_stalled_connections(&self) -> bool {
         !self.stalled_channels.borrow().is_empty()
     }
 
     /// Fails the requests on the stalled connections.
-    pub fn abandon_stalled(&self) {
+    pub(crate) fn abandon_stalled(&self) {
         self.stalled_channels.take().iter().for_each(Channel::abandon);
     }
 
@@ -234,7 +234,7 @@ impl Node {
 
     /// Marks the node as no longer a member, drops its idle body connections, and closes the shared
     /// ones once no request is in flight on them.
-    pub fn retire(&self) {
+    pub(crate) fn retire(&self) {
         self.is_removed_from_cluster.set(true);
         self.idle.borrow_mut().clear();
         for channel in Lane::ALL.into_iter().filter_map(|lane| self.channel(lane)) {
@@ -269,7 +269,7 @@ impl Node {
 
     /// Logs an error of this node as a warning, unless it or `LOGGED_ERRORS_MAX` others were logged
     /// since a lane last connected.
-    pub fn log_error(&self, why: &str) {
+    pub(crate) fn log_error(&self, why: &str) {
         let mut logged_errors = self.logged_errors.borrow_mut();
         if logged_errors.len() < LOGGED_ERRORS_MAX && !logged_errors.iter().any(|text| text == why)
         {

@@ -24,7 +24,7 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 
 /// An authenticated RESP connection.
 #[derive(Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     pub(super) address: String,
     /// `None` until [`Self::check_cluster`] has admitted the connection.
     pub(super) cluster: Option<ClusterId>,
@@ -100,7 +100,7 @@ impl Connection {
     /// # Errors
     ///
     /// As [`Self::open`].
-    pub async fn select(self, database: Database) -> Result<Self, Failure> {
+    pub(crate) async fn select(self, database: Database) -> Result<Self, Failure> {
         if database == self.database {
             return Ok(self);
         }
@@ -131,7 +131,7 @@ impl Connection {
     /// # Errors
     ///
     /// The connection broke. Any of the commands may have been executed.
-    pub async fn exchange(
+    pub(crate) async fn exchange(
         &self,
         commands: &Commands,
         mut fits: impl FnMut(usize) -> bool,
@@ -175,7 +175,7 @@ async fn with_connect_timeout<T>(step: impl Future<Output = io::Result<T>>) -> R
 
 /// The pool of idle RESP connections to all nodes, oldest first.
 #[derive(Debug, Default)]
-pub struct IdlePool(RefCell<Vec<Connection>>);
+pub(crate) struct IdlePool(RefCell<Vec<Connection>>);
 
 impl IdlePool {
     /// The pool size: as many as can be in use at once by default (`--bodies-max`).
@@ -185,7 +185,7 @@ impl IdlePool {
 
     /// Takes a connection to `address` that is still open. Drops the closed ones that it finds on
     /// the way.
-    pub fn take(&self, address: &str) -> Option<Connection> {
+    pub(crate) fn take(&self, address: &str) -> Option<Connection> {
         let mut idle = self.0.borrow_mut();
         loop {
             let at = idle.iter().rposition(|connection| connection.address == address)?;
@@ -205,7 +205,7 @@ impl IdlePool {
 
     /// Returns a connection to the pool. All its replies must have arrived. A full pool drops its
     /// oldest connection.
-    pub fn put_back(&self, connection: Connection) {
+    pub(crate) fn put_back(&self, connection: Connection) {
         self.0.borrow_mut().push(connection);
         self.shrink_to(Self::CONNECTIONS_MAX);
     }
@@ -221,7 +221,7 @@ impl IdlePool {
     }
 
     /// Drops the connections that their node has closed.
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         self.0
             .borrow_mut()
             .retain_mut(|connection| is_silent(connection.stream.get_mut().socket()));
@@ -235,7 +235,7 @@ impl IdlePool {
     }
 
     /// The number of idle connections.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.0.borrow().len()
     }
 }

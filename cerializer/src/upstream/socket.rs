@@ -13,21 +13,21 @@ use super::answer::Failure;
 use crate::key::Key;
 
 /// Bytes per read: the answers to many small requests, or one chunk of a large value.
-pub const READ_BYTES: usize = 64 << 10;
+pub(crate) const READ_BYTES: usize = 64 << 10;
 
 /// Timeout for connecting plus the handshake. It is below the request timeout, which leaves time to
 /// try another node.
-pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection whose handshake is complete.
 #[derive(Debug)]
-pub struct Socket<S = TcpStream> {
+pub(crate) struct Socket<S = TcpStream> {
     /// The byte stream to the node.
-    pub stream: S,
+    pub(crate) stream: S,
     /// The sans-IO protocol state.
-    pub conversation: Conversation,
+    pub(crate) conversation: Conversation,
     /// The read buffer; empty between reads.
-    pub buffer: BytesMut,
+    pub(crate) buffer: BytesMut,
 }
 
 /// The error text when the handshake does not complete within [`CONNECT_TIMEOUT`].
@@ -62,7 +62,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// # Errors
     ///
     /// The socket's I/O error.
-    pub async fn flush(&mut self) -> io::Result<()> {
+    pub(crate) async fn flush(&mut self) -> io::Result<()> {
         let output = self.conversation.output();
         let bytes = output.len();
         self.stream.write_all(output).await?;
@@ -75,7 +75,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// # Errors
     ///
     /// The socket's I/O error.
-    pub async fn read(&mut self) -> io::Result<usize> {
+    pub(crate) async fn read(&mut self) -> io::Result<usize> {
         self.buffer.reserve(READ_BYTES);
         self.stream.read_buf(&mut self.buffer).await
     }
@@ -85,7 +85,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// # Errors
     ///
     /// The node refused the connection or broke the protocol.
-    pub fn take(&mut self, on_event: impl FnMut(Event<'_>)) -> Result<(), Broken> {
+    pub(crate) fn take(&mut self, on_event: impl FnMut(Event<'_>)) -> Result<(), Broken> {
         let parsed = self.conversation.received(&self.buffer, on_event);
         self.buffer.clear();
         parsed
@@ -93,7 +93,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 }
 
 /// Whether `stream` is still open and has no unread bytes. If it has some, one byte is consumed.
-pub fn is_silent(stream: &TcpStream) -> bool {
+pub(crate) fn is_silent(stream: &TcpStream) -> bool {
     stream.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
 }
 

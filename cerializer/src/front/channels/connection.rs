@@ -97,7 +97,7 @@ impl SharedConnection {
 
     /// Counts a client, starts the connection's task if needed, and returns the client's new id.
     /// The client must join its topics before it yields.
-    pub(super) fn add_client(self: &Rc<Self>) -> ClientId {
+    pub(super) fn add(self: &Rc<Self>) -> ClientId {
         if !self.is_task_running.replace(true) {
             tokio::task::spawn_local(Rc::clone(self).run());
         }
@@ -144,7 +144,7 @@ impl SharedConnection {
     async fn serve(&self, mut stream: Stream) -> io::Result<()> {
         let (mut session, mut output, mut written_bytes) = (Session::default(), Vec::new(), 0);
         let (mut ticked_at, mut responsive_at) = (stopwatch(), stopwatch());
-        let cluster = self.cluster.connector.cluster();
+        let cluster = self.cluster.connector.guard.cluster();
         while !self.subscriptions.borrow().is_empty() {
             if written_bytes == output.len() {
                 let unsent = std::mem::take(&mut self.subscriptions.borrow_mut().unsent);
@@ -163,7 +163,7 @@ impl SharedConnection {
             }
             if stopwatch() >= ticked_at + PING_INTERVAL {
                 ticked_at = stopwatch();
-                if self.cluster.connector.cluster() != cluster {
+                if self.cluster.connector.guard.cluster() != cluster {
                     return Err(io::Error::other("its cluster has been replaced"));
                 }
                 self.subscriptions.borrow_mut().on_tick();

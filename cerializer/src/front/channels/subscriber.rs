@@ -59,7 +59,7 @@ impl Subscriber {
         topics: BTreeSet<Topic>,
         format: Format,
     ) -> Result<Self, Problem> {
-        let (id, wakeup) = (shared.add_client(), Rc::new(Notify::new()));
+        let (id, wakeup) = (shared.add(), Rc::new(Notify::new()));
         let join = |topic| {
             let topic_id =
                 shared.subscriptions.borrow_mut().join(&topic, id, format, Rc::clone(&wakeup));

@@ -17,7 +17,7 @@ const SHORT_VALUE_BYTES_MAX: usize = 1 << 10;
 
 /// An answer for each request, in the order of the requests.
 #[derive(Debug, Default)]
-pub struct Answers {
+pub(crate) struct Answers {
     by_request: Vec<StoredAnswer>,
     /// The metadata and values of all short entries, back to back.
     short_values_buffer: Vec<u8>,
@@ -42,7 +42,7 @@ enum StoredAnswer {
 impl Answers {
     /// The answer at this index, if it is an entry with a short value.
     #[inline]
-    pub fn short(&self, index: usize) -> Option<kv::Entry<'_>> {
+    pub(crate) fn short(&self, index: usize) -> Option<kv::Entry<'_>> {
         let StoredAnswer::Short { version, expires_at_ms, bounds } = self.by_request[index] else {
             return None;
         };
@@ -54,7 +54,7 @@ impl Answers {
     }
 
     /// Total bytes of all short values and their metadata.
-    pub fn short_bytes(&self) -> usize {
+    pub(crate) fn short_bytes(&self) -> usize {
         self.short_values_buffer.len()
     }
 
@@ -69,7 +69,7 @@ impl Answers {
     /// # Errors
     ///
     /// The request got no answer.
-    pub fn take(&mut self, index: usize) -> Result<Answer, Failure> {
+    pub(crate) fn take(&mut self, index: usize) -> Result<Answer, Failure> {
         if let Some(entry) = self.short(index) {
             return Ok(Answer::of(&kv::Answer::Entry(entry)));
         }
