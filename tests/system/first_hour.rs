@@ -120,3 +120,20 @@ fn an_empty_host_variable_counts_as_unset() {
         assert!(status.success() && has_host != host.is_empty(), "{output}");
     }
 }
+
+#[test]
+fn an_empty_variable_counts_as_unset_unless_it_names_a_secret_or_a_directory() {
+    for (variable, code) in [
+        ("PICCOLO_REPLICAS", 0),
+        ("PICCOLO_JOIN", 0),
+        ("PICCOLO_REQUIREPASS", 2),
+        ("PICCOLO_CLUSTER_KEY", 2),
+        ("PICCOLO_ADMIN_TOKEN", 2),
+        ("PICCOLO_DATA_DIR", 2),
+        ("PICCOLO_MEMBERS_DIR", 2),
+    ] {
+        let words = ["serve", "--create", "--print-config"];
+        let (status, output) = run(Command::new(piccolo()).args(words).env(variable, ""));
+        assert_eq!(status.code(), Some(code), "{variable}: {output}");
+    }
+}

@@ -19,7 +19,7 @@ use piccolo_cli::nodes::Nodes;
 use piccolo_cli::{CliError, Output, QueryFlags, locate, members, remove, ring};
 use piccolo_core::shard::SharedCounters;
 
-use super::Cli;
+use super::CommandLine;
 use crate::admin::{AdminHandle, AdminRequest, Metrics, Requests, Status, View, start};
 use clap::CommandFactory;
 
@@ -360,7 +360,7 @@ fn leaving_that_takes_longer_says_how_far_it_is() {
 /// An operator should know beforehand when a removal is refused, and what is lost.
 #[test]
 fn the_help_of_remove_says_what_is_lost() {
-    let mut cli = Cli::command();
+    let mut cli = CommandLine::command();
     let help = cli.find_subcommand_mut("remove").unwrap().render_long_help().to_string();
     let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
     for text in [
@@ -376,7 +376,7 @@ fn the_help_of_remove_says_what_is_lost() {
 
 #[test]
 fn the_help_of_leave_says_that_the_node_in_admin_may_leave() {
-    let mut cli = Cli::command();
+    let mut cli = CommandLine::command();
     for (command, may_leave) in [("leave", true), ("remove", false)] {
         let help = cli.find_subcommand_mut(command).unwrap().render_long_help().to_string();
         assert_eq!(help.contains("of the node that should leave"), may_leave, "{help}");

@@ -182,19 +182,19 @@ mod tests {
     #[test]
     fn a_file_that_is_missing_or_too_long_or_no_text_is_refused() {
         let missing = PathBuf::from("/nonexistent/p.toml");
-        let error = read(&missing).unwrap_err();
+        let error = read_given(&missing).unwrap_err();
         assert!(matches!(error, ConfigError::File(FileError::Unreadable { .. })), "{error}");
         assert!(error.to_string().starts_with("cannot read /nonexistent/p.toml: "), "{error}");
 
         let utf16 = std::env::temp_dir().join(format!("piccolo-utf16-{}", std::process::id()));
         std::fs::write(&utf16, b"\xff\xfec\0").unwrap();
-        let error = read(&utf16).unwrap_err().to_string();
+        let error = read_given(&utf16).unwrap_err().to_string();
         std::fs::remove_file(&utf16).unwrap();
         assert!(error.contains(": it has to be saved as UTF-8 ("), "{error}");
 
         let long = std::env::temp_dir().join(format!("piccolo-long-{}.toml", std::process::id()));
         std::fs::write(&long, vec![b'#'; FILE_BYTES_MAX as usize + 1]).unwrap();
-        let error = read(&long).unwrap_err();
+        let error = read_given(&long).unwrap_err();
         std::fs::remove_file(&long).unwrap();
         assert!(matches!(error, ConfigError::File(FileError::TooLong { .. })), "{error}");
     }

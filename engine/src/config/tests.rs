@@ -2,7 +2,7 @@ mod cache;
 mod hosts;
 mod table;
 
-use clap::{ArgMatches, Command, FromArgMatches};
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use piccolo_program::config_file::setting_names;
 use piccolo_program::exit::one_line;
 use piccolo_program::logger::LogFormat;
@@ -12,29 +12,33 @@ use super::*;
 const CORES: usize = 4;
 
 fn matches(line: &str) -> ArgMatches {
-    use clap::Args;
-    let command = ServeFlags::augment_args(Command::new("serve").no_binary_name(true));
+    let command = ServeArguments::augment_args(Command::new("serve").no_binary_name(true));
     let command = command.mut_args(|flag| flag.env(None::<&str>));
     command.try_get_matches_from(line.split_whitespace()).unwrap()
 }
 
-fn flags(line: &str) -> ServeFlags {
-    ServeFlags::from_arg_matches(&matches(line)).unwrap()
+fn flags(line: &str) -> ServeArguments {
+    ServeArguments::from_arg_matches(&matches(line)).unwrap()
 }
 
-fn config(line: &str) -> Config {
-    Config::load(flags(line), CORES).unwrap()
+fn load(line: &str) -> Result<ServeConfig, ConfigError> {
+    ServeConfig::load(flags(line), CORES)
+}
+
+fn config(line: &str) -> ServeConfig {
+    load(line).unwrap()
+}
+
+/// The output of `--print-config`.
+fn printed(line: &str) -> String {
+    config(line).effective_settings().to_toml(|_| true)
 }
 
 /// The one-line error for an invalid command line.
 fn refusal(line: &str) -> String {
-    let message = Config::load(flags(line), CORES).unwrap_err().to_string();
+    let message = load(line).unwrap_err().to_string();
     assert!(!message.contains('\n'), "one line: {message}");
     message
-}
-
-fn creating() -> StartFlags {
-    StartFlags { create: Some(true), ..StartFlags::default() }
 }
 
 /// A temporary file, removed on drop.
@@ -130,16 +134,11 @@ fn names_and_zones_are_printable() {
         assert!(refusal(&format!("--create --name {name}")).starts_with("--name"), "{name}");
         assert!(refusal(&format!("--create --zone {name}")).starts_with("--zone"), "{name}");
     }
-    let empty = Settings { start: creating(), name: Some(String::new()), ..Settings::default() };
-    assert!(matches!(
-        Config::load(ServeFlags { settings: empty, ..ServeFlags::default() }, CORES),
-        Err(ConfigError::BadName { .. })
-    ));
-    let spaced = Settings { start: creating(), name: Some("a b".into()), ..Settings::default() };
-    assert!(matches!(
-        Config::load(ServeFlags { settings: spaced, ..ServeFlags::default() }, CORES),
-        Err(ConfigError::BadName { .. })
-    ));
+    for name in ["", "a b"] {
+        let mut flags = flags("--create");
+        flags.given.name = Some(name.into());
+        assert!(matches!(ServeConfig::load(flags, CORES), Err(ConfigError::BadName { .. })));
+    }
     assert_eq!(config(&format!("--create --name {}", "x".repeat(64))).name.len(), 64);
 }
 
@@ -165,12 +164,7 @@ fn non_loopback_addresses_need_authentication() {
     let config = config(&format!("{open} --advertise-client 10.0.0.1:7379"));
     assert_eq!(config.requirepass.as_deref(), Some("secret"));
     assert_eq!(config.advertise_cluster_client, "10.0.0.1:7382".parse().unwrap());
-    let empty =
-        Settings { start: creating(), requirepass: Some(String::new()), ..Settings::default() };
-    assert_eq!(
-        Config::load(ServeFlags { settings: empty, ..ServeFlags::default() }, CORES),
-        Err(ConfigError::EmptyPassword)
-    );
+    assert_eq!(load("--create --requirepass=").unwrap_err(), ConfigError::EmptyPassword);
 }
 
 #[test]
@@ -228,7 +222,7 @@ fn numbers_have_their_range() {
 #[test]
 fn one_core_is_left_to_others_where_there_are_several() {
     for (cores, shards) in [(1, 1), (2, 1), (4, 3), (1000, 256)] {
-        let config = Config::load(flags("--create"), cores).unwrap();
+        let config = ServeConfig::load(flags("--create"), cores).unwrap();
         assert_eq!(config.shards.get(), shards, "{cores} cores");
     }
 }
@@ -259,8 +253,7 @@ fn invalid_directory_settings_are_refused_with_the_reason() {
     assert!(refusal("--create --data-dir a --members-dir b").starts_with("--members-dir: "));
     let release = piccolo_schema::release::Release::ALL.last().unwrap();
     for flag in ["--members-dir m".to_owned(), format!("--compatible-with {release}")] {
-        let given = matches(&format!("--create --sync always {flag}"));
-        let loaded = ServeConfig::load(ServeArguments::from_arg_matches(&given).unwrap(), CORES);
+        let loaded = load(&format!("--create --sync always {flag}"));
         assert_eq!(loaded.unwrap_err(), ConfigError::SyncWithoutDataDir);
     }
     let file = TempFile::with_text("data-dir", "join = 'a:1'\ndata-dir = '~/d'\n");
@@ -286,14 +279,14 @@ fn create_or_join_overrides_all_start_settings_of_lower_layers() {
     assert_eq!(config(&with("--create", &join)).start, Start::Create);
     let more = config(&with("--expect 3", &join)).start;
     assert!(matches!(more, Start::Join { expect: Some(3), .. }));
-    let no = StartFlags { create: Some(false), ..StartFlags::default() };
-    assert_eq!(no.clone().over(creating()), no);
+    let create = |create| GivenSettings { create: Some(create), ..GivenSettings::default() };
+    assert_eq!(create(false).over(create(true)), create(false));
 }
 
 #[test]
 fn a_variable_that_is_no_setting_is_named() {
     let names = ["PICCOLO_SHARD", "PICCOLO_SHARDS", "PICCOLO_CONFIG", "PATH", "piccolo_x"];
-    let misspelt = piccolo_program::variables::misspelt::<ServeFlags>(
+    let misspelt = piccolo_program::variables::misspelt::<ServeArguments>(
         "PICCOLO_",
         names.into_iter().map(str::to_owned),
     );
@@ -302,8 +295,7 @@ fn a_variable_that_is_no_setting_is_named() {
 
 #[test]
 fn every_setting_reads_its_environment_variable() {
-    use clap::Args;
-    let command = ServeFlags::augment_args(Command::new("serve"));
+    let command = ServeArguments::augment_args(Command::new("serve"));
     for flag in command.get_arguments() {
         let word = flag.get_long().unwrap();
         let expected = format!("PICCOLO_{}", word.replace('-', "_").to_uppercase());
@@ -325,46 +317,44 @@ fn a_printed_configuration_gives_the_same_one() {
         "--create --admin 0.0.0.0:3 --admin-token t",
         "--create --admin 0.0.0.0:3 --admin-open-probes",
     ] {
-        let printed = config(line).to_toml();
-        let file = TempFile::with_text("print", &printed);
-        assert_eq!(config(&format!("--config {}", file.0.display())), config(line), "{printed}");
+        let text = printed(line);
+        let file = TempFile::with_text("print", &text);
+        let reread = config(&format!("--config {}", file.0.display()));
+        assert_eq!(reread.effective_settings(), config(line).effective_settings(), "{text}");
     }
 }
 
 #[test]
 fn a_printed_configuration_has_every_key_but_no_password() {
-    let printed = config("--create --requirepass hush --data-dir d --host 10.0.0.1").to_toml();
-    assert!(!printed.contains("hush") && printed.contains("# requirepass is set"), "{printed}");
+    let text = printed("--create --requirepass hush --data-dir d --host 10.0.0.1");
+    assert!(!text.contains("hush") && text.contains("# requirepass is set"), "{text}");
     let local = "--standalone --cache --listen none --unixsocket s --unixsocketperm 7 \
                  --protected-mode no --cluster-name n";
-    let both = printed
-        + &GivenSettings::from_matches(&matches(local)).to_toml(|name| local.contains(name))
-        + &AddedSettings::default().to_toml()
-        + &config("--join a:1 --expect 1 --cluster-key k --admin-token t --members-dir m")
-            .to_toml();
+    let both = text
+        + &flags(local).given.to_toml(|_| true)
+        + &printed("--join a:1 --expect 1 --cluster-key k --admin-token t --members-dir m");
     let hidden = ["requirepass", "requirepass-alternate"];
-    for word in setting_names::<Settings>().iter().filter(|word| !hidden.contains(&word.as_str())) {
+    for word in
+        setting_names::<GivenSettings>().iter().filter(|word| !hidden.contains(&word.as_str()))
+    {
         assert!(both.contains(&format!("{word} = ")), "{word}");
     }
 }
 
 #[test]
 fn the_log_format_of_a_flag_overrides_the_file() {
-    let file = TempFile::with_text("format", &LogFormat::Json.to_toml());
+    let file = TempFile::with_text("format", "log-format = 'json'");
     let with_file = format!("--create --config {}", file.0.display());
-    let format = |line, given| Config::load_with_log_format(flags(line), given, CORES).unwrap().1;
-    assert_eq!(format("--create", None), LogFormat::Text);
-    assert_eq!(format(&with_file, None), LogFormat::Json);
-    assert_eq!(format(&with_file, Some(LogFormat::Text)), LogFormat::Text);
+    let format = |line: &str| config(line).given.log_format.unwrap_or_default();
+    assert_eq!(format("--create"), LogFormat::Text);
+    assert_eq!(format(&with_file), LogFormat::Json);
+    assert_eq!(format(&format!("{with_file} --log-format text")), LogFormat::Text);
 }
 
 #[test]
-fn added_settings_survive_printing_and_flags_override_the_file() {
-    let added = |line: &str| {
-        let given = AddedSettings::from_parsed_args(&matches(line));
-        Config::load_with_added(flags(line), given, CORES).unwrap().1
-    };
-    let given = added(
+fn lists_and_choices_survive_printing_and_flags_override_the_file() {
+    let merged = |line: &str| config(line).given;
+    let given = merged(
         "--create --sentinel-name a,b --sentinel-name c --notify-keyspace-events Ex \
          --atomicity all --pipeline-order strict",
     );
@@ -372,12 +362,12 @@ fn added_settings_survive_printing_and_flags_override_the_file() {
     assert_eq!(given.atomicity.unwrap().to_string(), "all");
     assert_eq!(given.sentinel_names.as_deref().unwrap(), ["a", "b", "c"]);
     assert_eq!(given.event_classes.unwrap().to_string(), "xE");
-    let file = TempFile::with_text("added", &given.to_toml());
+    let file = TempFile::with_text("lists", &given.to_toml(|_| true));
     let with_file = format!("--create --config {}", file.0.display());
-    assert_eq!(added(&with_file), given);
-    let atomicity = added(&format!("{with_file} --atomicity watch")).atomicity;
+    assert_eq!(merged(&with_file), given);
+    let atomicity = merged(&format!("{with_file} --atomicity watch")).atomicity;
     assert_eq!(atomicity.unwrap().to_string(), "watch");
-    let overridden = added(&format!("{with_file} --sentinel-name d --notify-keyspace-events="));
+    let overridden = merged(&format!("{with_file} --sentinel-name d --notify-keyspace-events="));
     assert_eq!(overridden.sentinel_names.unwrap(), ["d"]);
     assert_eq!(overridden.event_classes.unwrap().to_string(), "");
 }
@@ -386,10 +376,9 @@ fn added_settings_survive_printing_and_flags_override_the_file() {
 fn the_sentinel_port_is_a_port_of_its_own_at_the_client_address() {
     let address = |text: &str| {
         let file = TempFile::with_text("sentinel", text);
-        let flags = flags(&format!("--create --client 127.0.0.2:9 --config {}", file.0.display()));
-        let (config, added) = Config::load_with_added(flags, AddedSettings::default(), CORES)?;
-        assert!(added.to_toml().contains(text));
-        Ok(config.with(&added).sentinel_address())
+        let config = load(&format!("--create --client 127.0.0.2:9 --config {}", file.0.display()))?;
+        assert!(config.given.to_toml(|_| true).contains(text));
+        Ok(config.sentinel_address())
     };
     assert_eq!(address(""), Ok(None));
     assert_eq!(address("sentinel-port = 26379"), Ok("127.0.0.2:26379".parse().ok()));
@@ -415,14 +404,13 @@ fn a_bad_output_limit_is_refused_with_an_example() {
 
 /// The error of clap for a command line that it cannot parse.
 fn error_text(line: &str) -> String {
-    use clap::Args;
-    let command = ServeFlags::augment_args(Command::new("serve").no_binary_name(true));
+    let command = ServeArguments::augment_args(Command::new("serve").no_binary_name(true));
     one_line(&command.try_get_matches_from(line.split_whitespace()).unwrap_err())
 }
 
 #[test]
 fn parse_errors_give_a_valid_example() {
-    let words = setting_names::<Settings>();
+    let words = setting_names::<GivenSettings>();
     let texts = [
         "stateful-set",
         "zone-label",
@@ -491,7 +479,7 @@ fn clap_errors_are_one_line() {
 fn the_guide_has_every_flag() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/configuration.md");
     let page = std::fs::read_to_string(page).unwrap();
-    let words: Vec<String> = setting_names::<Settings>()
+    let words: Vec<String> = setting_names::<GivenSettings>()
         .into_iter()
         .chain(["config".into(), "print-config".into()])
         .collect();
@@ -513,8 +501,6 @@ fn the_guide_has_every_flag() {
 
 #[test]
 fn limits_are_derived_unless_they_are_given_also_after_printing() {
-    let load =
-        |line: &str| Config::load_with_added(flags(line), AddedSettings::default(), CORES).unwrap();
     for (line, container_mib, expected_mib) in [
         ("", 64, Some(8)),
         ("", 256, Some(64)),
@@ -522,10 +508,10 @@ fn limits_are_derived_unless_they_are_given_also_after_printing() {
         ("--max-memory 0", 256, None),
         ("--max-memory 1g", 256, None),
     ] {
-        let given = load(&format!("--create --shards 2 {line}"));
-        let file = TempFile::with_text("derived", &given.0.to_toml_with_added(&given.1));
-        for (config, added) in [given, load(&format!("--config {}", file.0.display()))] {
-            let limits = ContainerLimits::derive(container_mib << 20, &config.with(&added));
+        let line = format!("--create --shards 2 {line}");
+        let file = TempFile::with_text("derived", &printed(&line));
+        for config in [config(&line), config(&format!("--config {}", file.0.display()))] {
+            let limits = ContainerLimits::derive(container_mib << 20, &config);
             assert_eq!(limits.map(|it| it.data >> 20), expected_mib, "{line}");
         }
     }
@@ -534,9 +520,7 @@ fn limits_are_derived_unless_they_are_given_also_after_printing() {
 #[test]
 fn a_password_file_takes_the_place_of_the_password() {
     let password = |line: String| {
-        let line = format!("--create --host 10.0.0.1 {line}");
-        let added = AddedSettings::from_parsed_args(&matches(&line));
-        Config::load_with_added(flags(&line), added, CORES).map(|it| it.0.requirepass.unwrap())
+        load(&format!("--create --host 10.0.0.1 {line}")).map(|it| it.requirepass.clone().unwrap())
     };
     let secret = TempFile::with_text("secret", "hush\r\n");
     let secret = secret.0.display();
@@ -559,11 +543,7 @@ fn the_default_shards_fit_the_container_and_too_many_get_a_warning() {
         ("--pin 0,1,2", 256, 3, false),
         ("--shards 63", 256, 63, true),
     ] {
-        let flags = flags(&format!("--create {line}"));
-        let (given_shards, added) = (flags.settings.shards, AddedSettings::default());
-        let (config, added) = Config::load_with_added(flags, added, 96).unwrap();
-        let mut config = config.with(&added);
-        config.given.shards = given_shards;
+        let mut config = ServeConfig::load(flags(&format!("--create {line}")), 96).unwrap();
         config.fit_default_shards(container_mib << 20);
         let warning = config.shard_count_warning(container_mib << 20);
         assert_eq!((config.shards.get(), warning.is_some()), (shards, warns), "{line}");

@@ -7,7 +7,7 @@ use piccolo_cli::{Output, http};
 use super::{HANG_GUARD, changing_node, node, query_flags, status};
 use crate::admin::AdminRequest;
 use crate::admin::forecast::tests::cluster;
-use crate::cli::{Cli, Command};
+use crate::cli::CommandLine;
 
 fn leaving(slots_left: u32, uptime_seconds: u64) -> Status {
     let departure = Some(LeaveProgress { slots_left, ..LeaveProgress::default() });
@@ -68,14 +68,16 @@ fn only_a_complete_leave_is_a_success() {
 
 #[test]
 fn the_command_waits_without_a_limit_by_default() {
-    let Command::Leave(flags) = Cli::parse_from(["piccolo", "leave"]).command else { panic!() };
+    let CommandLine::Leave { flags, .. } = CommandLine::parse_from(["piccolo", "leave"]) else {
+        panic!()
+    };
     assert_eq!(flags.wait, u64::MAX);
 }
 
 /// Runs `piccolo leave` with these arguments. Returns its error, or else its output.
 fn leave(arguments: &str) -> Result<String, String> {
     let words = ["piccolo", "leave"].into_iter().chain(arguments.split(' '));
-    let matches = Cli::command().get_matches_from(words);
+    let matches = CommandLine::command().get_matches_from(words);
     let matches = matches.subcommand().unwrap().1;
     let (flags, mut out) = (LeaveFlags::from_arg_matches(matches).unwrap(), Vec::new());
     let result = LeaveModeFlags::from_arg_matches(matches).unwrap().run(&flags, &mut out);

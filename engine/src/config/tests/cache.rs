@@ -2,14 +2,9 @@
 
 use super::*;
 
-fn load(line: &str) -> Result<ServeConfig, ConfigError> {
-    ServeConfig::load(ServeArguments::from_arg_matches(&matches(line)).unwrap(), CORES)
-}
-
 #[test]
 fn a_cache_has_one_replica_and_evicts_unless_told_otherwise() {
-    let printed = load("--create --cache").unwrap().effective_settings().to_toml(|_| true);
-    let file = TempFile::with_text("cache", &printed);
+    let file = TempFile::with_text("cache", &printed("--create --cache"));
     for (flags, is_cache, policy) in [
         ("--cache --members-dir d", true, Policy::AllLru),
         (&format!("--config {}", file.0.display()), true, Policy::AllLru),

@@ -1,7 +1,6 @@
 //! Tests of `--host` and of addresses that other machines can reach.
 
-use super::{config, flags, refusal};
-use crate::config::{AddedSettings, Config};
+use super::{config, printed, refusal};
 
 /// The node's name, its client, peer and admin addresses, and its advertised cluster address.
 fn addresses(line: &str) -> String {
@@ -29,7 +28,11 @@ fn the_host_sets_every_address_that_is_not_given() {
 fn every_address_takes_a_name() {
     let advertised = ["advertise-client", "advertise-cluster-client", "advertise-peer"];
     for flag in ["client", "cluster-client", "peer", "admin"].into_iter().chain(advertised) {
-        let with = |host| config(&format!("--create --{flag} {host}:9"));
+        let with = |host| {
+            let it = config(&format!("--create --{flag} {host}:9"));
+            let advertised = [it.advertise_client, it.advertise_cluster_client, it.advertise_peer];
+            ([it.client, it.cluster_client, it.peer, it.admin], advertised, it.name.clone())
+        };
         assert_eq!(with("localhost"), with("127.0.0.1"));
     }
 }
@@ -37,9 +40,7 @@ fn every_address_takes_a_name() {
 #[test]
 fn only_advertised_host_names_are_kept() {
     let names = |line: &str| {
-        let flags = flags(&format!("--create --requirepass p {line}"));
-        let (config, added) = Config::load_with_added(flags, AddedSettings::default(), 1).unwrap();
-        let printed = config.to_toml_with_added(&added);
+        let printed = printed(&format!("--create --requirepass p {line}"));
         ["client", "cluster-client"]
             .map(|it| printed.contains(&format!("advertise-{it} = \"local")))
     };

@@ -1,6 +1,5 @@
-//! The table of settings against the constants of other crates, and the released views of it.
+//! The table of settings against the constants of other crates.
 
-use clap::Parser;
 use piccolo_admin_api::settings::row;
 use piccolo_core::shard::{
     DEADLINE, DEFAULT_SCRUB_BYTES_PER_SECOND, DEFAULT_SENTINEL_NAME, LEADER_WAIT_MAX, ScriptTime,
@@ -8,7 +7,6 @@ use piccolo_core::shard::{
 use piccolo_schema::locator::KeyGroups;
 
 use super::*;
-use crate::cli::{self, Cli};
 
 #[test]
 fn the_defaults_of_the_table_are_those_of_the_libraries() {
@@ -32,16 +30,4 @@ fn the_limits_of_the_table_are_those_of_the_libraries() {
     assert_eq!(max("shards"), u64::from(Config::SHARDS_MAX));
     assert_eq!(max("weight"), u64::from(Config::WEIGHT_MAX));
     assert_eq!(Duration::from_millis(max("leader-wait")), LEADER_WAIT_MAX);
-}
-
-#[test]
-fn the_released_types_lose_no_setting() {
-    let line = "--join a:1 --expect 1 --stateful-set s --tls-cert c --atomicity all --weight 2 \
-                --log-format json --advertise-client localhost:9";
-    let own = ServeConfig::load(ServeArguments::from_arg_matches(&matches(line)).unwrap(), CORES);
-    let words = ["piccolo", "serve"].into_iter().chain(line.split(' '));
-    let cli::Command::Serve(flags) = Cli::try_parse_from(words).unwrap().command else { panic!() };
-    let added = AddedSettings::from_parsed_args(&matches(line));
-    let (config, added) = Config::load_with_added(*flags, added, CORES).unwrap();
-    assert_eq!(config.with(&added).effective_settings(), own.unwrap().effective_settings());
 }
