@@ -5,19 +5,17 @@ pub(super) mod settings;
 pub(super) mod users;
 
 use piccolo_program::text::escaped;
-use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 
 use super::BackupError;
 use super::node::Node;
 use super::sections::SectionKind;
 use crate::transfer::progress::print_line;
-use crate::transfer::remote::socket::encode_command;
 
 pub(super) const KINDS: [SectionKind; 2] = [SectionKind::Users, SectionKind::Settings];
 const REPORTED_NAMES_MAX: usize = 20;
 
-/// The sections with the users and settings. Warns of each that the user may not read.
+/// The sections with the users and settings. Warns if the users may not be read.
 pub(super) fn read(node: &mut Node) -> Result<Vec<(SectionKind, Vec<u8>)>, BackupError> {
     KINDS.into_iter().filter_map(|kind| read_section(node, kind).transpose()).collect()
 }
@@ -38,21 +36,14 @@ fn read_section(
     node: &mut Node,
     kind: SectionKind,
 ) -> Result<Option<(SectionKind, Vec<u8>)>, BackupError> {
-    let (lines, name, rule) = match kind {
-        SectionKind::Users => (users::read(node)?, "users", "+acl|list"),
-        _ => (settings::read(node)?, "settings", "+config|get"),
+    let lines = match kind {
+        SectionKind::Users => users::read(node)?,
+        _ => Some(settings::read(node)?),
     };
     if lines.is_none() {
-        print_line(&format!("warning: the backup omits the {name}, which need {rule}"));
+        print_line("warning: the backup omits the users, which need +acl|list");
     }
     Ok(lines.map(|it| (kind, it.join(&b'\n'))))
-}
-
-/// The strings that a command returns; `None` if the user may not run it.
-fn read_strings(node: &mut Node, words: &[&[u8]]) -> Result<Option<Vec<Vec<u8>>>, BackupError> {
-    let request = encode_command(words);
-    let reply = node.call_unless(request, |it| matches!(it, ServerError::NoPermission { .. }))?;
-    reply.map(|it| strings(node, &it)).transpose()
 }
 
 fn strings(node: &Node, reply: &[u8]) -> Result<Vec<Vec<u8>>, BackupError> {

@@ -19,7 +19,7 @@ pub enum BackupError {
     #[error(transparent)]
     Server(#[from] ImportError),
     /// The server lacks the commands.
-    #[error("{0} is not a node of Piccolo 0.3.0 or later")]
+    #[error("{0} is not a node of Piccolo")]
     Unsupported(String),
     /// A reply cannot be decoded.
     #[error("{0} sent a malformed reply: use the same version of `piccolo` as the nodes")]
@@ -62,12 +62,6 @@ pub enum BackupError {
     /// The target has data.
     #[error("{0} is not empty: it has {1}")]
     NotEmpty(String, &'static str),
-    /// A member of the target is too old to merge a backup.
-    #[error(
-        "{0} has members before 0.4.0, \
-         which restore only whole backups into empty clusters, without --settings"
-    )]
-    CannotMerge(String),
     /// The function libraries need a request of this many KiB.
     #[error("{0} cannot take the function libraries: start it with --value-bytes-max {1}k or more")]
     LongLibraries(String, usize),

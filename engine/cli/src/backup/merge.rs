@@ -4,7 +4,6 @@
 use std::fmt;
 use std::ops::ControlFlow::{Break, Continue};
 
-use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::merge::{MergeRequest, MergeStep, PENDING};
@@ -33,12 +32,6 @@ impl fmt::Display for Counts {
         write!(f, "{keys} ({added} added, {replaced} replaced), ")?;
         write!(f, "skipped {kept} existing and {expired} expired")
     }
-}
-
-pub(super) fn check_support(node: &mut Node) -> Result<(), BackupError> {
-    let probe = request(node, Slot::default(), MergeStep::Count);
-    let reply = node.call_unless(probe, |it| matches!(it, ServerError::Generic(_)))?;
-    reply.map(drop).ok_or_else(|| BackupError::CannotMerge(node.name()))
 }
 
 /// Merges all slots, and continues with those that a failover has interrupted.

@@ -159,16 +159,15 @@ impl Node {
         Ok(self.call_all(&[encode_command(words)])?.concat())
     }
 
-    /// Sends one request; `None` if it gets an error that `is_expected`.
-    pub(super) fn call_unless(
+    /// Sends one command; `None` if the user may not run it.
+    pub(super) fn call_if_permitted(
         &mut self,
-        request: socket::Request,
-        is_expected: impl Fn(&ServerError) -> bool,
+        words: &[&[u8]],
     ) -> Result<Option<Vec<u8>>, BackupError> {
-        let reply = self.connection.call_all(&[request]);
+        let reply = self.connection.call_all(&[encode_command(words)]);
         let reply = reply.or_else(|error| check_interrupt().and(Err(error.into())))?.concat();
         match ServerError::of_reply(&reply) {
-            Some(error) if is_expected(&error) => Ok(None),
+            Some(ServerError::NoPermission { .. }) => Ok(None),
             Some(_) => Err(self.refusal(&reply)),
             None => Ok(Some(reply)),
         }
@@ -181,27 +180,21 @@ impl Node {
 
     /// The locator of the target.
     pub(super) fn locator(&mut self) -> Result<Locator, BackupError> {
-        let query = encode_command(&[b"PICCOLO.RESTORE", LOCATOR_QUERY[0], LOCATOR_QUERY[1]]);
-        match self.call_unless(query, |it| matches!(it, ServerError::Generic(_)))? {
-            None => Ok(Locator::default()),
-            Some(reply) => value::bulk(&reply)
-                .and_then(Locator::decode)
-                .ok_or_else(|| BackupError::Malformed(self.name())),
-        }
+        let reply = self.call(&[b"PICCOLO.RESTORE", LOCATOR_QUERY[0], LOCATOR_QUERY[1]])?;
+        let locator = value::bulk(&reply).and_then(Locator::decode);
+        locator.ok_or_else(|| BackupError::Malformed(self.name()))
     }
 
-    /// The id of the source; `None` before release 0.5.0.
+    /// The id of the source; `None` while the node is in no cluster.
     pub(super) fn cluster(&mut self) -> Result<Option<ClusterId>, BackupError> {
-        let query = encode_command(&[b"PICCOLO.BACKUP", CLUSTER_QUERY[0], CLUSTER_QUERY[1]]);
-        let reply = self.call_unless(query, |it| matches!(it, ServerError::Generic(_)))?;
-        let id = reply.and_then(|it| value::bulk(&it)?.try_into().ok());
+        let reply = self.call(&[b"PICCOLO.BACKUP", CLUSTER_QUERY[0], CLUSTER_QUERY[1]])?;
+        let id = value::bulk(&reply).and_then(|it| it.try_into().ok());
         Ok(id.map(|it| ClusterId(u128::from_le_bytes(it))).filter(|it| *it != ClusterId::NONE))
     }
 
-    /// The names and values of the settings that a backup holds; `None` before release 0.4.0.
-    pub(super) fn query_settings(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
-        let query = encode_command(&[self.command(), SETTINGS_QUERY[0], SETTINGS_QUERY[1]]);
-        self.call_unless(query, |it| matches!(it, ServerError::Generic(_)))
+    /// The names and values of the settings that a backup holds.
+    pub(super) fn query_settings(&mut self) -> Result<Vec<u8>, BackupError> {
+        self.call(&[self.command(), SETTINGS_QUERY[0], SETTINGS_QUERY[1]])
     }
 
     /// Has the node make an attempt at a cut, and returns its reply.
@@ -212,11 +205,7 @@ impl Node {
     ) -> Result<Vec<u8>, BackupError> {
         let payload = &plan.encode();
         let request = Request { operation: Operation::Hold, id: self.id, number: attempt, payload };
-        let request = encode_command(&[b"PICCOLO.BACKUP", CUT_ARGUMENT, &request.encode()]);
-        let reply = self.call_unless(request, |it| matches!(it, ServerError::Generic(_)))?;
-        let old =
-            || format!("--follow needs a later release than {} runs: upgrade it", self.name());
-        reply.ok_or_else(|| BackupError::Usage(old()))
+        self.call(&[b"PICCOLO.BACKUP", CUT_ARGUMENT, &request.encode()])
     }
 
     pub(super) fn record_time(&mut self, time: UnixMillis) -> Result<(), BackupError> {

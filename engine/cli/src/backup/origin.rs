@@ -10,12 +10,12 @@ pub(super) struct Origin {
     /// A hash of the cluster's id and all slots' eras. No write was lost between two backups with
     /// the same history id.
     pub(super) history: u32,
-    /// `None` if the node ran a release before 0.5.0.
+    /// `None` if the backup does not name its cluster.
     pub(super) cluster: Option<ClusterId>,
 }
 
 impl Origin {
-    /// `None` before release 0.5.0.
+    /// `None` for a backup from before release 0.5.0.
     pub(super) fn of(backup: &Reader) -> Option<Self> {
         let fields = backup.section(SectionKind::Origin).and_then(<[u8]>::split_first_chunk);
         fields.map(|(history, rest)| Self {

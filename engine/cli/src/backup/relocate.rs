@@ -40,7 +40,6 @@ pub(super) struct Relocated<'a> {
     replaced: SlotSet,
     rewritten: Option<Reader>,
     pub(super) counts: KeyCounts,
-    original_has_module_types: bool,
 }
 
 impl<'a> Relocated<'a> {
@@ -53,7 +52,7 @@ impl<'a> Relocated<'a> {
         now: UnixMillis,
     ) -> Result<Self, BackupError> {
         let (mut replaced, mut counts) = (SlotSet::default(), KeyCounts::default());
-        let (mut must_rewrite, mut original_has_module_types) = (!selection.is_all(), false);
+        let mut must_rewrite = !selection.is_all();
         for &slot in original.manifest.blocks.keys() {
             let mut counter = KeyCounter::new(now);
             visit_records(original, slot, |kind, database, record| {
@@ -64,7 +63,6 @@ impl<'a> Relocated<'a> {
                 } else {
                     counter.add(database, record);
                 }
-                original_has_module_types |= record.has_module_type();
                 must_rewrite |= moves;
             })?;
             if !replaced.contains(slot) {
@@ -89,21 +87,7 @@ impl<'a> Relocated<'a> {
                 outcome.transpose()?
             }
         };
-        Ok(Self { original, replaced, rewritten, counts, original_has_module_types })
-    }
-
-    /// Whether the target gets a JSON document or a Bloom filter.
-    pub(super) fn has_module_types(&self) -> Result<bool, BackupError> {
-        let mut is_found = false;
-        for slot in Slot::all().filter(|_| self.original_has_module_types) {
-            for reader in self.readers(slot) {
-                visit_records(reader, slot, |_, _, it| is_found |= it.has_module_type())?;
-            }
-            if is_found {
-                break;
-            }
-        }
-        Ok(is_found)
+        Ok(Self { original, replaced, rewritten, counts })
     }
 
     /// The blocks of a slot of the target, in order.

@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow::{Break, Continue};
 
-use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
@@ -13,9 +12,8 @@ use super::BackupError;
 use super::node::Node;
 use super::parts::{BATCH_REQUESTS_MAX, Batch, Splitter};
 use super::relocate::Relocated;
-use crate::transfer::error::ImportError;
 use crate::transfer::progress::print_line;
-use crate::transfer::remote::socket::{Request, encode_command};
+use crate::transfer::remote::socket::Request;
 
 pub(super) const PASSES_MAX: usize = 20;
 
@@ -28,19 +26,6 @@ pub(super) fn check_empty(node: &mut Node) -> Result<(), BackupError> {
         ));
     }
     Ok(())
-}
-
-/// Checks that all members of the target store JSON documents and Bloom filters. The end of a
-/// restore needs the same release, and has no effect before the restore's first part.
-pub(super) fn check_module_types(node: &mut Node) -> Result<(), BackupError> {
-    let reply = node.call_unless(end_request(node), |it| matches!(it, ServerError::Generic(_)))?;
-    let why = "the backup has JSON documents or Bloom filters, so upgrade every node to 0.5.0 or \
-               later, and remove any --compatible-with";
-    reply.map(drop).ok_or_else(|| ImportError::Refused(node.name(), why.into()).into())
-}
-
-fn end_request(node: &Node) -> Request {
-    encode_command(&[b"PICCOLO.RESTORE", END_RESTORE, node.id.to_string().as_bytes()])
 }
 
 pub(super) fn load_libraries(node: &mut Node, manifest: &Manifest) -> Result<(), BackupError> {
@@ -91,8 +76,8 @@ pub(super) fn write_slots(
 /// Lets the markers expire soon, since a full node needs their memory. After a failure they expire
 /// later.
 fn release_markers(node: &mut Node) {
-    let reply = node.call_all(&[end_request(node)]);
-    if reply.is_ok_and(|it| value::integer(&it[0]) == Some(1)) {
+    let reply = node.call(&[b"PICCOLO.RESTORE", END_RESTORE, node.id.to_string().as_bytes()]);
+    if reply.is_ok_and(|it| value::integer(&it) == Some(1)) {
         print_line(
             "warning: a node of the target is full, so it may refuse writes, or evict restored \
              keys in 30 s: raise --max-memory, or add nodes",

@@ -12,7 +12,7 @@ use super::cluster_state::{libraries, settings};
 use super::node::Node;
 use super::reader::Reader;
 use super::relocate::Relocated;
-use super::restore::{check_empty, check_module_types, load_libraries, write_slots};
+use super::restore::{check_empty, load_libraries, write_slots};
 use super::sections::SectionKind;
 use super::selection::Selection;
 use super::{BackupError, age, merge};
@@ -99,15 +99,9 @@ fn prepare<'a>(
     if !options.allows_keys() {
         check_empty(node)?;
     }
-    if options.merges() || options.settings {
-        merge::check_support(node)?;
-    }
     let users = Users::compare(node, backup.section(SectionKind::Users), options.users)?;
     let now = UnixMillis(unix_millis() as u64);
     let keys = Relocated::new(backup, &node.locator()?, &options.selection, now)?;
-    if keys.has_module_types()? {
-        check_module_types(node)?;
-    }
     Ok((keys, users))
 }
 

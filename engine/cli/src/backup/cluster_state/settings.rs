@@ -1,22 +1,16 @@
 //! The settings in a backup: lines `name=value`, with the values in effect at the node that was
 //! asked.
 
-use piccolo_admin_api::settings::{backed_up_names, restored_names};
+use piccolo_admin_api::settings::restored_names;
 use piccolo_wal::cluster_backup::message::STORE_SETTING;
 
-use super::{lines, read_strings, report_line, strings};
+use super::{lines, report_line, strings};
 use crate::backup::BackupError;
 use crate::backup::node::Node;
 
-/// `None` if the user may not read them.
-pub(super) fn read(node: &mut Node) -> Result<Option<Vec<Vec<u8>>>, BackupError> {
-    let pairs = if let Some(reply) = node.query_settings()? {
-        Some(strings(node, &reply)?)
-    } else {
-        let words = ["CONFIG", "GET"].into_iter().chain(backed_up_names());
-        read_strings(node, &words.map(str::as_bytes).collect::<Vec<_>>())?
-    };
-    Ok(pairs.map(|it| it.chunks(2).map(|pair| pair.join(&b'=')).collect()))
+pub(super) fn read(node: &mut Node) -> Result<Vec<Vec<u8>>, BackupError> {
+    let reply = node.query_settings()?;
+    Ok(strings(node, &reply)?.chunks(2).map(|pair| pair.join(&b'=')).collect())
 }
 
 /// Reports the settings in which the target differs, and stores them if that `is_wanted`.
@@ -30,11 +24,10 @@ pub(in crate::backup) fn restore(
         report.push("left behind: the settings, which this backup does not have".into());
         return Ok(());
     };
-    let existing = read(node)?.unwrap_or_default();
+    let existing = read(node)?;
     let differing = lines(section).filter(|line| existing.iter().all(|it| it != line));
-    let (known, unknown): (Vec<_>, Vec<_>) = differing.partition(|line| {
-        existing.is_empty() || existing.iter().any(|it| name_in(it) == name_in(line))
-    });
+    let (known, unknown): (Vec<_>, Vec<_>) =
+        differing.partition(|line| existing.iter().any(|it| name_in(it) == name_in(line)));
     let (restorable, others): (Vec<_>, Vec<_>) = known
         .into_iter()
         .partition(|line| restored_names().any(|it| name_in(line) == Some(it.as_bytes())));

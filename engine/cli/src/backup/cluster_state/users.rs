@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use piccolo_command::acl::DEFAULT_USER;
 use piccolo_resp::value;
 
-use super::{lines, read_strings, report_line};
+use super::{lines, report_line, strings};
 use crate::backup::BackupError;
 use crate::backup::node::Node;
 
@@ -14,7 +14,7 @@ const RESET_PERMISSIONS: [&[u8]; 4] = [b"resetkeys", b"resetchannels", b"clearse
 
 /// `None` if the user may not read them.
 pub(super) fn read(node: &mut Node) -> Result<Option<Vec<Vec<u8>>>, BackupError> {
-    read_strings(node, &[b"ACL", b"LIST"])
+    node.call_if_permitted(&[b"ACL", b"LIST"])?.map(|it| strings(node, &it)).transpose()
 }
 
 /// The users of a backup, compared with those of the target.

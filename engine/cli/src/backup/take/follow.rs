@@ -63,8 +63,6 @@ impl<'a> Follower<'a> {
         let writer = file.try_clone().and_then(Writer::new);
         let writer = writer.map_err(|error| BackupError::Write(path.into(), error))?;
         let backup = Backup::start(node, writer, path, allows_deferred_ttls)?;
-        // Finds a node of an earlier release before the scan.
-        backup.node.coordinate_cut(0, &CutPlan::new(LEASE_MIN, Vec::new()))?;
         let sections = cluster_state::read(backup.node)?;
         Ok(Self { backup, file, lease: LEASE_MIN, sections, last_cut: None })
     }
