@@ -122,9 +122,7 @@ fn refusal(sides: &Sides, write: &Write, reply: &[u8]) -> FollowError {
             FollowError::UnknownOutcome(format!("{}: {}", describe(write), code.escape_ascii()))
         }
         Some(ServerError::Generic(Cause::UnknownCommand)) => {
-            let advice =
-                if write.is_for_module_type() { ", so upgrade all of its nodes" } else { "" };
-            FollowError::Unsupported(describe(write) + ": the target lacks that command" + advice)
+            FollowError::Unsupported(describe(write) + ": the target lacks that command")
         }
         // A snapshot has the result of any command, such as a `RENAME` above the size limit.
         _ => FollowError::Diverged(format!("the target refused {why}")),

@@ -40,17 +40,7 @@ impl AbsentMembers {
     }
 }
 
-pub(super) fn warn_unless_reported(source: &mut RetryingConnection) -> Result<(), ImportError> {
-    if query(source)?.is_none() {
-        print_line(
-            "warning: release 0.6.0 of the source does not wait for elements that were popped at \
-             an unreachable node: cut over only while all of its nodes are up",
-        );
-    }
-    Ok(())
-}
-
-/// The members' names; `None` if the node runs release 0.6.0.
+/// The members' names; `None` if the node replies with an error.
 fn query(source: &mut RetryingConnection) -> Result<Option<Vec<String>>, ImportError> {
     let reply = source.call(&[b"PICCOLO.BACKUP", POP_HOLDERS_QUERY[0], POP_HOLDERS_QUERY[1]])?;
     let name = |item| Some(String::from_utf8_lossy(value::bulk(item)?).into_owned());

@@ -92,7 +92,7 @@ pub(super) fn check(
     if target_info.is_piccolo() {
         warn_about_mapping(source, target)?;
     }
-    absent_members::warn_unless_reported(source)
+    Ok(())
 }
 
 /// Checks the server that answers at the target's address.
@@ -138,11 +138,6 @@ fn check_is_one_cluster(address: &Address, info: &Info, sides: &Sides) -> Result
 
 fn check_source(source: &mut RetryingConnection, sides: &Sides) -> Result<(), ImportError> {
     let reply = source.call(&[b"PICCOLO.BACKUP", READ_ONLY_QUERY[0], READ_ONLY_QUERY[1]])?;
-    if let Some(ServerError::Generic(_)) = ServerError::of_reply(&reply) {
-        let why = "cannot be followed: upgrade all of its nodes to 0.6.0 or later, without an \
-                   older --compatible-with, or stop its writers and import without --follow";
-        return Err(source.address.unusable_error(why));
-    }
     let mut replies = vec![reply, source.call(&[b"FUNCTION", b"DUMP"])?];
     replies.extend(try_reads(source, sides)?);
     refuse_any(source, replies.iter().filter(|it| is_forbidden(it)), SOURCE_RULES)

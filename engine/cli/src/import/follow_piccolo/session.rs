@@ -173,12 +173,12 @@ impl<'a> Session<'a> {
     fn query_read_only(&mut self) -> Result<Option<i64>, ImportError> {
         let (source, patience) = (&mut self.copier.source, Deadline::after(SLOW_QUERY_TIME));
         let reply = source.call(&[b"PICCOLO.BACKUP", READ_ONLY_QUERY[0], READ_ONLY_QUERY[1]])?;
-        match (value::integer(&reply), ServerError::of_reply(&reply)) {
-            (Some(period @ 1..), _) => {
+        match value::integer(&reply) {
+            Some(period @ 1..) => {
                 self.is_read_only_pending = false;
                 Ok(Some(period))
             }
-            (Some(_), _) => {
+            Some(_) => {
                 let is_pending =
                     patience.remaining().is_none() && Info::fetch(source)?.is_read_only();
                 if !std::mem::replace(&mut self.is_read_only_pending, is_pending) && is_pending {
@@ -189,12 +189,7 @@ impl<'a> Session<'a> {
                 }
                 Ok(None)
             }
-            // A node of an earlier release has joined.
-            (_, Some(ServerError::Generic(_))) => {
-                self.is_read_only_pending = Info::fetch(source)?.is_read_only();
-                Ok(None)
-            }
-            _ => Err(source.unexpected_reply_error(&reply)),
+            None => Err(source.unexpected_reply_error(&reply)),
         }
     }
 
@@ -328,8 +323,8 @@ impl<'a> Session<'a> {
 
     fn check_evictions_are_noticed(&self, target: &Info) -> Result<(), ImportError> {
         if target.may_evict() && !self.notices_evictions {
-            let why = "could evict keys unnoticed: set its maxmemory-policy to noeviction, or use \
-                       0.6.0 or later there, with CLIENT TRACKING and without a load balancer";
+            let why = "could evict keys unnoticed: set its maxmemory-policy to noeviction, or allow \
+                       CLIENT TRACKING there, without a load balancer";
             return Err(self.copier.target.connection.address.unusable_error(why));
         }
         Ok(())
@@ -406,9 +401,8 @@ impl<'a> Session<'a> {
             Err(ImportError::Refused(..)) => start(),
             result => result,
         };
-        // A node's INFO counts only its own evictions. Before 0.6.0, NOLOOP hides those of a write.
-        self.notices_evictions =
-            !info.is_piccolo() || tracking.is_ok() && metadata::is_available(target, info)?;
+        // A node's INFO counts only its own evictions.
+        self.notices_evictions = !info.is_piccolo() || tracking.is_ok();
         self.check_evictions_are_noticed(&self.baseline.0)?;
         if let Err(error) = &tracking {
             print_line(&format!(

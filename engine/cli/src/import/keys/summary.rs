@@ -157,7 +157,10 @@ impl fmt::Display for Summary {
         }
         if self.dropped_content_type_count > 0 {
             let keys = count_phrase(self.dropped_content_type_count, "key", "keys");
-            writeln!(out, "dropped the content type of {keys}: that needs Piccolo 0.6.0 or later")?;
+            writeln!(
+                out,
+                "dropped the content type of {keys}: that needs Piccolo, and +piccolo.getmeta"
+            )?;
         }
         self.notes.iter().try_for_each(|note| writeln!(out, "note: {note}"))
     }

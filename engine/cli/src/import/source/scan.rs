@@ -36,8 +36,8 @@ const DEFERRED_TTL_NOTE: &str = "some TTLs end in the years 5455 to 8941: if an 
     `import --follow` wrote them to the source, run `piccolo import --restore-ttls` there, and \
     import again";
 
-const UNREAD_CONTENT_TYPES_NOTE: &str = "any HTTP content types are not copied: that needs a \
-    source of 0.6.0 or later, and +piccolo.getmeta";
+const UNREAD_CONTENT_TYPES_NOTE: &str = "any HTTP content types are not copied: that needs \
+    +piccolo.getmeta at the source";
 /// The size from which a key is listed as a [`LargeKey`].
 const LARGE_KEY_BYTES_MIN: usize = 128 << 10;
 

@@ -218,8 +218,7 @@ fn check_source_not_stale_replica(
 }
 
 /// Counts the keys of each non-empty database of a Piccolo source with `DBSIZE`: its INFO omits the
-/// keys of other nodes up to release 0.2.0, and in later releases the keys of nodes that do not
-/// respond.
+/// keys of nodes that do not respond.
 fn piccolo_key_counts(
     connection: &mut RetryingConnection,
     info: &Info,
@@ -228,7 +227,7 @@ fn piccolo_key_counts(
     for database in 0..info.database_count() as u64 {
         connection.select(database);
         let reply = match connection.call(&[b"DBSIZE"]) {
-            // A cluster with a member of release 0.1.0 has only database 0.
+            // A user who may not run SELECT has only database 0.
             Err(ImportError::Refused(..)) if database == 1 => break,
             reply => reply?,
         };

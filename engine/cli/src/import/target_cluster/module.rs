@@ -22,7 +22,7 @@ pub(crate) fn refusal(
     key: &[u8],
     kind: CollectionType,
 ) -> Result<Option<SkipReason>, ImportError> {
-    let (probe, module): (&[&[u8]], _) = match kind {
+    let (probe, advice): (&[&[u8]], _) = match kind {
         CollectionType::Json => (&[b"JSON.TYPE", key], "load a JSON module there"),
         // Valkey's module, which has other filters, lacks this command.
         _ => (&[b"BF.SCANDUMP", key, b"0"], "load RedisBloom there"),
@@ -32,8 +32,6 @@ pub(crate) fn refusal(
         let is_missing = matches!(error, Some(ServerError::Generic(it)) if it != Cause::NoSuchKey);
         target.stores_type.insert(kind.name(), !is_missing);
     }
-    let is_piccolo = target.info_at_start.is_piccolo();
-    let advice = if is_piccolo { "upgrade all of its nodes to 0.5.0 or later" } else { module };
     Ok((!target.stores_type[kind.name()]).then_some(SkipReason::NotInTarget(kind.name(), advice)))
 }
 

@@ -62,7 +62,7 @@ impl Info {
         self.field("piccolo_read_only") == Some("1")
     }
 
-    /// Whether it is a Piccolo that was started with `--cache`. Release 0.6.0 does not tell.
+    /// Whether it is a Piccolo that was started with `--cache`.
     pub(crate) fn is_cache(&self) -> bool {
         self.field("piccolo_cache") == Some("1")
     }

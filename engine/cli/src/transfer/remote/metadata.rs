@@ -10,7 +10,7 @@ use crate::transfer::error::ImportError;
 
 const READ_COMMAND: &[u8] = b"PICCOLO.GETMETA";
 
-/// Whether the server is Piccolo 0.6.0 or later, and lets this user read metadata.
+/// Whether the server is Piccolo, and lets this user read metadata.
 pub(crate) fn is_available(
     server: &mut RetryingConnection,
     info: &Info,
