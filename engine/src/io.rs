@@ -178,8 +178,7 @@ impl Startup {
         let (access, tls) = (admin_access(config)?, Arc::new(NodeTls::load(given)?));
         let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
         config.clients_max = fd_budget.clients_max(config.clients_max);
-        let (mut directory, load) =
-            redis_directory::open(config, redis_files.as_ref(), given.compatible_with)?;
+        let (mut directory, load) = redis_directory::open(config, redis_files.as_ref())?;
         if let Some((directory, release)) = directory.as_mut().zip(given.compatible_with) {
             directory.keep_compatible_with(release)?;
         }

@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 use piccolo_cli::export::in_process::verify;
 use piccolo_core::shard::RedisSettings;
 use piccolo_os::sync_directory;
-use piccolo_schema::release::Release;
 
 use self::aof::{Aof, is_notice};
 use self::dump::Dump;
@@ -38,7 +37,6 @@ const PORT_FILE_NAME: &str = "port";
 pub(super) fn open(
     config: &mut Config,
     files: Option<&(RedisFiles, DumpLoader)>,
-    compatible_with: Option<Release>,
 ) -> Result<(Option<DataDirectory>, Option<PendingLoad>), NodeError> {
     let Some(&(ref files, loader)) = files else {
         config.disk.as_ref().map_or(Ok(()), |disk| check_without_loader(&disk.path))?;
@@ -54,7 +52,7 @@ pub(super) fn open(
     // The process that had the directory may have just left it.
     let own_aof = own_aof.or_else(|| find_own_aof(files, Markers(&path)));
     if files.is_append_only && owns_dir {
-        let aof = Aof::new(files, compatible_with);
+        let aof = Aof::new(files);
         match &mut load {
             Some(load) if own_aof.is_none() => load.aof = Some(aof),
             _ => aof.block_redis(),

@@ -83,7 +83,7 @@ impl Translator<'_> {
     fn set_tls_suites(&mut self) -> Result<(), Refusal> {
         for name in ["tls-protocols", "tls-ciphersuites", "tls-ciphers"] {
             let Some(list) = self.nonempty(name) else { continue };
-            // With both versions, 0.5.0 accepts any other words.
+            // Both versions are the default, so further words such as TLSv1.1 do no harm.
             let text = list.value()?.to_ascii_lowercase();
             if !(name == "tls-protocols" && text.contains("tlsv1.2") && text.contains("tlsv1.3")) {
                 self.set(list, name, list.value()?)?;

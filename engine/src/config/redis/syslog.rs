@@ -14,7 +14,7 @@ pub(crate) struct SyslogSettings {
 }
 
 impl Translator<'_> {
-    /// `None` if syslog is off. An invalid value only gets a warning, since 0.5.0 starts with it.
+    /// `None` if syslog is off. An invalid value only gets a warning, so that the node starts.
     pub(super) fn syslog_settings(&mut self) -> Option<SyslogSettings> {
         let enabled = self.nonempty("syslog-enabled")?;
         match enabled.values.concat().to_ascii_lowercase().as_str() {

@@ -162,7 +162,7 @@ impl<'a> Translator<'a> {
             match definition.effect {
                 Effect::Setting(flag) => {
                     match self.set_row(directive, row(flag).expect("the table names rows")) {
-                        // Release 0.5.0 starts with any value of these.
+                        // These only tune the layout of streams, which is no reason not to start.
                         Err(Refusal(why)) if name.starts_with("stream-") => {
                             self.notes.warnings.push(why);
                         }

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use piccolo_os::{sync_all, sync_directory};
-use piccolo_schema::release::Release;
 
 use super::if_exists;
 use crate::config::RedisFiles;
@@ -23,20 +22,17 @@ pub(super) struct Aof {
     file: PathBuf,
     directory: PathBuf,
     pub(super) manifest: PathBuf,
-    /// The release that must be able to start here again.
-    compatible_version: Option<(u16, u16)>,
     /// Whether this process has put `file` in place.
     is_offered: AtomicBool,
 }
 
 impl Aof {
-    pub(super) fn new(files: &RedisFiles, compatible_with: Option<Release>) -> Self {
+    pub(super) fn new(files: &RedisFiles) -> Self {
         let directory = files.dir.join(&files.appenddirname);
         Self {
             file: files.dir.join(&files.appendfilename),
             manifest: directory.join(files.appendfilename.with_added_extension("manifest")),
             directory,
-            compatible_version: compatible_with.map(|release| release.version),
             is_offered: AtomicBool::new(false),
         }
     }
@@ -65,9 +61,6 @@ impl Aof {
 
     /// Lets Redis start from the file that `create` durably puts at the given path.
     pub(super) fn offer(&self, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
-        if self.compatible_version.is_some_and(|it| it < (0, 6)) {
-            return Err(io::Error::other("release 0.5.0 does not start beside an AOF"));
-        }
         create(&self.file)?;
         self.is_offered.store(true, SeqCst);
         self.unblock_redis()
@@ -88,10 +81,8 @@ impl Aof {
         }
         fs::create_dir_all(&self.directory)?;
         let mut manifest = File::create(&self.manifest)?;
-        // An empty manifest is invalid too. Earlier releases take any other for that of Redis.
-        if self.compatible_version.is_none_or(|it| it >= (0, 7)) {
-            drop(manifest.write_all(NOTICE));
-        }
+        // An empty manifest is invalid too.
+        drop(manifest.write_all(NOTICE));
         sync_all(&manifest)?;
         sync_directory(&self.directory)?;
         self.directory.parent().map_or(Ok(()), sync_directory)

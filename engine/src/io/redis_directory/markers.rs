@@ -14,7 +14,7 @@ use crate::io::fs_directory::is_segment;
 /// all keys are durable. Clients are accepted only after that, so a directory with this marker has
 /// no client's write, and can be erased.
 pub(super) const LOADING: &str = "rdb.loading";
-/// The fingerprint of the file that was last loaded or saved. Release 0.5.0 reads it too.
+/// The fingerprint of the file that was last loaded or saved.
 pub(super) const LOADED: &str = "rdb.loaded";
 /// The fingerprint of the last saved file, from before that file gets its name.
 pub(super) const SAVED: &str = "rdb.saved";

@@ -47,7 +47,7 @@ impl DumpFile {
         }
         let is_own = directory.is_none() && after_header(&files.dump()).starts_with(FIRST_FIELD);
         let own = is_own.then(|| Some(Dump::find(&files.dump()).ok()??.fingerprint)).flatten();
-        let (origin, aof) = (find_origin(&files), Aof::new(&files, config.given.compatible_with));
+        let (origin, aof) = (find_origin(&files), Aof::new(&files));
         Some(Self { files, directory, own: own.into(), origin, aof })
     }
 
