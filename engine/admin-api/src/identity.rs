@@ -26,14 +26,6 @@ pub struct IdentityReply {
     pub matches: bool,
 }
 
-/// What `GET /v1/cluster/recovery` adds to a [`RecoveryReply`](crate::recovery::RecoveryReply).
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IdentifiableMembers {
-    /// Names of the dead members whose release has [`IDENTITY_PATH`].
-    #[serde(default)]
-    pub identifiable: Vec<String>,
-}
-
 impl Identity {
     /// Whether the node with this status is the member: it runs in the member's directory, even if
     /// it is still starting. A node without stored votes gets a new directory id at each start, so

@@ -78,9 +78,6 @@ impl From<CliError> for ConfigError {
     fn from(error: CliError) -> Self {
         match error {
             CliError::Refused { status: 400, detail, .. } => Self::Usage(detail),
-            CliError::Refused { status: 404, address, .. } => {
-                Self::Failed(format!("{address} has no stored settings: upgrade that node"))
-            }
             other => Self::Other(other),
         }
     }

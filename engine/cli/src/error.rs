@@ -291,14 +291,6 @@ pub enum CliError {
         /// Name of the node.
         name: String,
     },
-    /// The node's version lacks the route that a flag needs.
-    #[error("{name} runs 0.3.0 or earlier, which has no {flag}: upgrade that node")]
-    NodeTooOld {
-        /// Name of the node.
-        name: String,
-        /// The flag.
-        flag: &'static str,
-    },
     /// A command for several nodes failed at some of them, and succeeded at the others.
     #[error("failed at {} of {total} nodes: {}", errors.len(), errors.join("; "))]
     SomeNodesFailed {
@@ -306,15 +298,6 @@ pub enum CliError {
         total: usize,
         /// The error of each node that failed.
         errors: Vec<String>,
-    },
-    /// The node that should pass a leave on lacks the route.
-    #[error(
-        "the node at {address} runs 0.6.0 or earlier, which passes no leave on: ask a newer node, \
-         or run `piccolo leave ADDR` with the admin address of the node that should leave"
-    )]
-    CannotLeaveByName {
-        /// Address as given.
-        address: String,
     },
     /// No node has reported the progress of a named member for a long time.
     #[error(
@@ -336,18 +319,6 @@ pub enum CliError {
         /// Name of the member.
         name: String,
         /// Its admin address.
-        address: SocketAddr,
-    },
-    /// A node that cannot be identified answers at the address of such a member.
-    #[error(
-        "nothing was recovered: a node of 0.6.0 or earlier answers at {address}, and may be \
-         {name}; see `piccolo status` there, and if it is another node, run `piccolo remove \
-         --force {name}` first"
-    )]
-    MemberMayBeRunning {
-        /// Name of the member.
-        name: String,
-        /// Its last admin address.
         address: SocketAddr,
     },
     /// All running members should leave.

@@ -19,8 +19,6 @@ use super::{Output, QueryFlags, terminal};
 use leaver::{Leaver, StartOptions};
 use target::Target;
 
-const UNCHECKED_WARNING: &str = "a node of 0.3.0 or earlier cannot check that the others have room";
-
 /// Replaces the usual help of `--admin`, which offers several addresses.
 const ADMIN_FLAG_HELP: &str = "Admin address of the node that should leave; with names, of any \
     node, or a comma-separated list to try in order [default: 127.0.0.1:7381]";
@@ -138,9 +136,7 @@ impl LeaveModeFlags {
         output: Output,
         out: &mut dyn Write,
     ) -> Result<(), CliError> {
-        let name = leavers[0].status.name.clone();
-        let mut forecast =
-            forecast::fetch(leavers)?.ok_or(CliError::NodeTooOld { name, flag: "--dry-run" })?;
+        let mut forecast = forecast::fetch(leavers)?;
         if self.force {
             forecast.warnings.extend(forecast.refused_because.clone());
         }
@@ -155,9 +151,7 @@ impl LeaveModeFlags {
         if leavers.iter().all(|it| it.status.leaving) {
             return Ok(Vec::new());
         }
-        let Some(mut forecast) = forecast::fetch(leavers)? else {
-            return Ok(vec![UNCHECKED_WARNING.into()]);
-        };
+        let mut forecast = forecast::fetch(leavers)?;
         self.refuse_unless_forced(&forecast)?;
         forecast.warnings.extend(forecast.refused_because);
         Ok(forecast.warnings)

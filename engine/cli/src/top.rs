@@ -47,7 +47,7 @@ pub struct TopFlags {
 struct Snapshot {
     #[serde(flatten)]
     overview: ClusterOverview,
-    activity: Option<ClusterActivity>,
+    activity: ClusterActivity,
 }
 
 impl Snapshot {
@@ -138,7 +138,7 @@ fn draw(
     }
     table.write(out)?;
     writeln!(out)?;
-    activity.as_ref().map_or(Ok(()), |activity| activity::draw(activity, out))
+    activity::draw(activity, out)
 }
 
 /// The cells OPS/S, P50, P99 and CLIENTS.

@@ -140,17 +140,7 @@ impl NamedLeave<'_> {
             _ if self.is_retired(member) => refuse(RETIRED_MESSAGE),
             (MemberState::Stopped, _) => refuse(STOPPED_MESSAGE),
             (MemberState::Dead, _) => refuse(DEAD_MESSAGE),
-            _ => {
-                let older = self.view.diagnostics().members_before_0_7;
-                let name =
-                    [&status.name, &member.name].into_iter().find(|it| older.contains(it))?;
-                let detail = format!(
-                    "{name} runs 0.6.0 or earlier, or has --compatible-with, so no leave is passed \
-                     on: run `piccolo leave ADDR` with the admin address of {}",
-                    member.name
-                );
-                problem(StatusCode::CONFLICT, &detail)
-            }
+            _ => return None,
         })
     }
 

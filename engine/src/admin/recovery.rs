@@ -1,7 +1,6 @@
 //! Previews and starts a recovery after a quorum loss.
 
 use hyper::StatusCode;
-use piccolo_admin_api::identity::IdentifiableMembers;
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_http::{percent, query};
 use serde::Serialize;
@@ -9,21 +8,19 @@ use serde_json::json;
 
 use super::reply::{Reply, accept, json, problem};
 use super::requests::{AdminRequest, Requests};
-use super::view::{Diagnostics, View};
+use super::view::View;
 
 /// Replies with the effect of removing the dead members.
-pub(super) fn preview(view: &View, diagnostics: &Diagnostics) -> Reply {
+pub(super) fn preview(view: &View) -> Reply {
     #[derive(Serialize)]
     struct Body {
         #[serde(flatten)]
         preview: piccolo_admin_api::recovery::RecoveryReply,
-        #[serde(flatten)]
-        members: IdentifiableMembers,
+        /// The dead members that `piccolo recover` can recognize, which are all of them.
+        identifiable: Vec<String>,
     }
     let preview = view.recovery_preview();
-    let mut identifiable = preview.dead.clone();
-    identifiable.retain(|name| !diagnostics.members_before_0_7.contains(name));
-    json(StatusCode::OK, &Body { preview, members: IdentifiableMembers { identifiable } })
+    json(StatusCode::OK, &Body { identifiable: preview.dead.clone(), preview })
 }
 
 /// Asks the reactor to remove the members that `query` names, and replies 202; 409 unless all are

@@ -171,7 +171,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
             let moves = MovesReply::of(status);
             json(ok, &ExtendedMovesReply { moves, missing: diagnostics.missing })
         }
-        "/v1/cluster/recovery" => recovery::preview(view, &diagnostics),
+        "/v1/cluster/recovery" => recovery::preview(view),
         "/v1/cluster/prometheus-sd" => {
             let uses_tls = request.extensions().get::<OverTls>().is_some();
             json(ok, &discovery::target_groups(&status.members, uses_tls))

@@ -69,8 +69,6 @@ pub(crate) struct Diagnostics {
     pub(crate) wrong_clocks: Vec<WrongClock>,
     pub(crate) differences: Vec<Difference>,
     pub(crate) versions: BTreeMap<String, String>,
-    /// Names of the members, in any state, that lack the features of release 0.7.0.
-    pub(crate) members_before_0_7: Vec<String>,
     /// By member name.
     pub(crate) workers: BTreeMap<String, String>,
     pub(crate) are_workers_vetoed: bool,

@@ -11,18 +11,11 @@ use crate::error::CliError;
 use crate::http;
 use crate::output::{Table, bytes};
 
-/// The forecast for all these nodes together; `None` if they are all too old to make one.
-pub(super) fn fetch(leavers: &[Leaver]) -> Result<Option<LeaveForecast>, CliError> {
+/// The forecast for all these nodes together, of which there must be at least one.
+pub(super) fn fetch(leavers: &[Leaver]) -> Result<LeaveForecast, CliError> {
     let names: Vec<_> =
         leavers.iter().map(|it| http::percent_encoded(it.status.name.as_bytes())).collect();
-    let path = format!("/v1/cluster/forecast?leave={}", names.join("&leave="));
-    for leaver in leavers {
-        match leaver.fetch(&path) {
-            Err(CliError::Refused { status: 404, .. }) => {}
-            reply => return reply.map(Some),
-        }
-    }
-    Ok(None)
+    leavers[0].fetch(&format!("/v1/cluster/forecast?leave={}", names.join("&leave=")))
 }
 
 /// Prints the memory of each remaining node before and after the leave, and the warnings.

@@ -69,24 +69,13 @@ impl Leaver {
         let StartOptions { force, urgent } = options;
         let query = [force.then_some(FORCE_REMOVAL_QUERY), urgent.then_some(URGENT_QUERY)];
         let query: Vec<_> = query.into_iter().flatten().collect();
-        match self.post("/v1/node/leave", START_PATH, &query) {
-            // A node of 0.6.0 has no urgent leave, and sees `force` only as the sole parameter.
-            Err(CliError::Refused { status: 409, .. }) if force && urgent => {
-                self.start(StartOptions { force, urgent: false })
-            }
-            reply => reply,
-        }
+        self.post("/v1/node/leave", START_PATH, &query)
     }
 
     /// Asks the node to stay, and waits until it does.
     pub(super) fn cancel(&self) -> Result<(), CliError> {
         let name = self.status.name.clone();
-        match self.post("/v1/node/leave/cancel", CANCEL_PATH, &[]) {
-            Err(CliError::Refused { status: 404, .. }) => {
-                return Err(CliError::NodeTooOld { name, flag: "--cancel" });
-            }
-            reply => reply?,
-        }
+        self.post("/v1/node/leave/cancel", CANCEL_PATH, &[])?;
         let deadline = Deadline::after(Duration::from_secs(EFFECT_TIMEOUT_SECONDS));
         while fetch_status(&self.admin, self.relay.as_ref())?.0.leaving {
             deadline.pause_or(POLL_INTERVAL, CliError::LeaveNotCanceled { name: name.clone() })?;
@@ -172,8 +161,8 @@ fn fetch_status(admin: &Nodes, relay: Option<&Relay>) -> Result<(Status, bool), 
     }
 }
 
-/// The number of slots that the node has yet to hand over. Earlier versions report only the slots
-/// that they lead.
+/// The number of slots that the node has yet to hand over. Until its leave begins, these are
+/// the slots that it leads.
 pub(super) fn slots_left_to_hand_over(status: &Status) -> u32 {
     status.departure.as_ref().map_or_else(|| status.slots_led(), |departure| departure.slots_left)
 }
@@ -207,7 +196,7 @@ fn check_leave_succeeded(status: &Status) -> Result<(), CliError> {
             0 => CliError::LeftEarly { name, slots },
             slots => CliError::NotHandedOver { name, slots },
         },
-        // An earlier version may exit before its last state is read.
+        // The node may exit before a poll has seen its leave.
         None if own_state(status) == Some(MemberState::Stopped) => {
             CliError::StaysMember { name, slots }
         }

@@ -106,11 +106,8 @@ pub(super) fn retry<T>(request: impl Fn() -> Result<T, CliError>) -> Result<T, C
                 CliError::Unreachable { .. }
                 | CliError::NoneAnswers { .. }
                 | CliError::NotANode { .. }
-                | CliError::Refused { status: 404 | 503, .. },
+                | CliError::Refused { status: 503, .. },
             ) if deadline.remaining().is_some() => pause(POLL_INTERVAL),
-            Err(CliError::Refused { address, status: 404, .. }) => {
-                return Err(CliError::CannotLeaveByName { address });
-            }
             result => return result,
         }
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
-use piccolo_admin_api::identity::{IDENTITY_PATH, IdentifiableMembers, Identity, IdentityReply};
+use piccolo_admin_api::identity::{IDENTITY_PATH, Identity, IdentityReply};
 use piccolo_admin_api::status::{MemberStatus, Status};
 
 use crate::error::CliError;
@@ -15,20 +15,10 @@ use crate::nodes::Nodes;
 /// A member that takes longer to reply counts as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What answers at an address.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Found {
-    Member,
-    /// A node of 0.6.0 or earlier, which tells only an authorized client who it is.
-    UnknownNode,
-    Other,
-}
-
 /// Fails if one of the `dead` members answers.
 pub(super) fn refuse_if_running(admin: &Nodes, dead: &[String]) -> Result<(), CliError> {
     let asked: Status = http::fetch(admin, "/v1/node")?;
     let members = crate::members::fetch_all(admin)?;
-    let IdentifiableMembers { identifiable } = http::fetch(admin, "/v1/cluster/recovery")?;
     let uses_tls = admin.endpoint()?.1.is_some();
     let probes: Vec<_> = (members.iter().filter(|member| dead.contains(&member.name)))
         .flat_map(|member| {
@@ -36,27 +26,19 @@ pub(super) fn refuse_if_running(admin: &Nodes, dead: &[String]) -> Result<(), Cl
         })
         .collect();
     let cluster = &asked.cluster.unwrap_or_default();
-    let mut findings: Vec<_> = thread::scope(|scope| {
+    let running = thread::scope(|scope| {
         let spawn = |&(member, address): &(&MemberStatus, SocketAddr)| {
             let (cluster, name, id) = (cluster.clone(), member.name.clone(), member.id.clone());
             let member = Identity { cluster, name, id };
-            scope.spawn(move || (probe(address, uses_tls, &member), member.name, address))
+            scope.spawn(move || is_at(address, uses_tls, &member).then_some((member.name, address)))
         };
         let threads: Vec<_> = probes.iter().map(spawn).collect();
         let join = |thread: thread::ScopedJoinHandle<'_, _>| {
             thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         };
-        threads.into_iter().map(join).collect()
+        threads.into_iter().filter_map(join).min()
     });
-    findings.sort();
-    let refusal = findings.into_iter().find_map(|(found, name, address)| match found {
-        Found::Member => Some(CliError::MemberIsRunning { name, address }),
-        Found::UnknownNode if !identifiable.contains(&name) => {
-            Some(CliError::MemberMayBeRunning { name, address })
-        }
-        Found::UnknownNode | Found::Other => None,
-    });
-    refusal.map_or(Ok(()), Err)
+    running.map_or(Ok(()), |(name, address)| Err(CliError::MemberIsRunning { name, address }))
 }
 
 /// Where the admin port of `member` may be. The roster has only its peer address: then the port is
@@ -88,30 +70,20 @@ fn admin_addresses(member: &MemberStatus, asked: &str, all: &[MemberStatus]) -> 
 }
 
 /// Tries TLS first if `uses_tls`. Nodes may differ in that while a cluster switches to TLS.
-fn probe(address: SocketAddr, uses_tls: bool, member: &Identity) -> Found {
+fn is_at(address: SocketAddr, uses_tls: bool, member: &Identity) -> bool {
     let [cluster, name, id] =
         [&member.cluster, &member.name, &member.id].map(|it| http::percent_encoded(it.as_bytes()));
     let path = format!("{IDENTITY_PATH}?cluster={cluster}&name={name}&id={id}");
-    let get = |over_tls, path: &str| {
-        http::exchange_with(&Nodes::unverified(address, over_tls), "GET", path, PROBE_TIMEOUT).ok()
+    let get = |over_tls| {
+        http::exchange_with(&Nodes::unverified(address, over_tls), "GET", &path, PROBE_TIMEOUT).ok()
     };
-    let (over_tls, reply) = match get(uses_tls, &path) {
-        None if uses_tls => (false, get(false, &path)),
-        Some(HttpResponse { status: 400, .. }) if !uses_tls => (true, get(true, &path)),
-        reply => (uses_tls, reply),
+    let reply = match get(uses_tls) {
+        None if uses_tls => get(false),
+        Some(HttpResponse { status: 400, .. }) if !uses_tls => get(true),
+        reply => reply,
     };
-    let Some(HttpResponse { status, body }) = reply else { return Found::Other };
-    let is_member = match status {
-        200 => serde_json::from_slice(&body).is_ok_and(|reply: IdentityReply| reply.matches),
-        _ if http::parse_problem_detail(&body).is_none() => false,
-        401 | 403 => return Found::UnknownNode,
-        // An earlier release without a token shows its status to clients on its machine.
-        404 => get(over_tls, "/v1/node").is_some_and(|reply| {
-            serde_json::from_slice(&reply.body).is_ok_and(|node: Status| member.matches(&node))
-        }),
-        _ => false,
-    };
-    if is_member { Found::Member } else { Found::Other }
+    let Some(HttpResponse { status: 200, body }) = reply else { return false };
+    serde_json::from_slice(&body).is_ok_and(|reply: IdentityReply| reply.matches)
 }
 
 #[cfg(test)]

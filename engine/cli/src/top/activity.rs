@@ -18,16 +18,15 @@ const HOT_SLOTS_SHOWN: usize = 6;
 const ATTEMPTS_MAX: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The cluster's activity; `None` from a version that does not report it.
-pub(super) fn fetch(flags: &QueryFlags) -> Result<Option<ClusterActivity>, CliError> {
+/// The cluster's activity.
+pub(super) fn fetch(flags: &QueryFlags) -> Result<ClusterActivity, CliError> {
     let mut attempts = 1;
     loop {
         match http::fetch::<ClusterActivity>(&flags.admin, "/v1/cluster/activity") {
             Ok(reply) if !reply.base.missing.is_empty() && attempts < ATTEMPTS_MAX => {
                 pause(RETRY_DELAY);
             }
-            Err(CliError::Refused { status: 404, .. }) => return Ok(None),
-            reply => return reply.map(Some),
+            reply => return reply,
         }
         attempts += 1;
     }

@@ -8,7 +8,6 @@ use piccolo_core::admin_status::{self, EventSubjects, RouteTable};
 use piccolo_core::node::{Node, Persistence};
 use piccolo_core::shard::SharedCounters;
 use piccolo_core::stats::client_limits::ClientLimitGauges;
-use piccolo_schema::features::RELEASE_0_7;
 use piccolo_schema::time::Moment;
 
 use super::acceptor::RefusedClientCounts;
@@ -117,7 +116,6 @@ impl StatusPublisher {
         }
         let mut service = node.service_status();
         service.client_limit_warnings = ClientLimitGauges::recent_warnings(&self.shard_counters);
-        let older = node.members().filter(|member| member.features & RELEASE_0_7 == 0);
         self.view.publish_diagnostics(Diagnostics {
             refused_nodes: node.refused_nodes(),
             security_warnings: self.security_warnings(node, &status.name),
@@ -125,7 +123,6 @@ impl StatusPublisher {
             wrong_clocks: node.wrong_clocks(),
             differences: node.differences(),
             versions: node.member_versions(),
-            members_before_0_7: older.map(|member| member.name.clone()).collect(),
             workers: node.member_workers(),
             are_workers_vetoed: node.are_workers_vetoed(),
             slow_nodes: node.slow_nodes(),
