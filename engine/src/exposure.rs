@@ -1,6 +1,6 @@
 //! What a node leaves unprotected, as warnings for the log and for `piccolo status`.
 
-use piccolo_schema::features::{ACCEPTS_CLEAR_TEXT, ENCRYPTED_GOSSIP, HAS_USER_TABLE, USERS};
+use piccolo_schema::features::ACCEPTS_CLEAR_TEXT;
 use piccolo_text::plural::{abridged, names_phrase};
 use piccolo_tls::{AuthClients, CertificateUser, Mode};
 
@@ -26,18 +26,8 @@ const NO_ADMIN_TOKEN: &str = "has no --admin-token, so any program on its machin
 pub(crate) struct Exposure {
     /// The warnings that hold until the node exits, without their subject.
     fixed: Vec<&'static str>,
-    /// Whether any port is open to other machines.
-    is_open: bool,
     /// Whether other machines reach a client port, and certificates do not restrict them enough.
     needs_password: bool,
-}
-
-/// What the warnings need to know about a member.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Peer<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) features: u64,
-    pub(crate) is_live: bool,
 }
 
 impl Exposure {
@@ -61,7 +51,7 @@ impl Exposure {
         let names_users = config.given.tls_auth_clients_user == Some(CertificateUser::CommonName);
         let needs_password =
             config.is_open() && (names_users || !requires_certificates(&config.given));
-        Self { fixed: applying.map(|(_, text)| text).collect(), is_open, needs_password }
+        Self { fixed: applying.map(|(_, text)| text).collect(), needs_password }
     }
 
     /// The feature bits by which other nodes warn of this one.
@@ -75,36 +65,18 @@ impl Exposure {
         let password = (self.needs_password && allows_anonymous_clients).then_some(&NO_PASSWORD);
         password.into_iter().chain(&self.fixed).map(|text| format!("{name} {text}")).collect()
     }
+}
 
-    /// The warnings about the other live nodes. `members` includes this node, called `name`.
-    pub(crate) fn peer_warnings(&self, name: &str, members: &[Peer<'_>]) -> Vec<String> {
-        let has_users = members.iter().any(|member| member.features & HAS_USER_TABLE != 0);
-        let warning = |applies: &dyn Fn(u64) -> bool, [singular, plural]: [&str; 2], text: &str| {
-            let peers = members.iter().filter(|member| member.is_live && member.name != name);
-            let names: Vec<_> =
-                peers.filter(|peer| applies(peer.features)).map(|peer| peer.name.into()).collect();
-            (!names.is_empty())
-                .then(|| format!("{} {text}", names_phrase(&abridged(&names), singular, plural)))
-        };
-        let warnings = [
-            warning(
-                &|features| has_users && features & USERS == 0,
-                ["runs", "run"],
-                "a version that does not enforce users: upgrade every node",
-            ),
-            warning(
-                &|features| self.is_open && features & ENCRYPTED_GOSSIP == 0,
-                ["runs", "run"],
-                "a version without TLS and encrypted gossip: upgrade every node",
-            ),
-            warning(
-                &|features| features & ACCEPTS_CLEAR_TEXT != 0,
-                ["accepts", "accept"],
-                "clear text: give every node --tls-cert, and finally --tls-mode require",
-            ),
-        ];
-        warnings.into_iter().flatten().collect()
-    }
+/// The warning about those `peers` that accept clear text, given their names and features.
+pub(crate) fn clear_text_warning<'a>(
+    peers: impl Iterator<Item = (&'a str, u64)>,
+) -> Option<String> {
+    let exposed = peers.filter(|(_, features)| features & ACCEPTS_CLEAR_TEXT != 0);
+    let names: Vec<_> = exposed.map(|(name, _)| name.to_owned()).collect();
+    (!names.is_empty()).then(|| {
+        let subject = names_phrase(&abridged(&names), "accepts", "accept");
+        format!("{subject} clear text: give every node --tls-cert, and finally --tls-mode require")
+    })
 }
 
 /// Whether every client proves itself by a certificate.
@@ -171,22 +143,9 @@ mod tests {
     }
 
     #[test]
-    fn live_peers_are_named_for_what_they_lack() {
-        let current = USERS | ENCRYPTED_GOSSIP;
-        let peer = |name, features| Peer { name, features, is_live: name != "dead" };
-        let warnings = |flags, a, b| {
-            let members = [peer("a", a), peer("b", b), peer("dead", 0)];
-            exposure(flags).peer_warnings("a", &members).concat()
-        };
-        let clear = current | exposure(OPEN).features();
-        assert_eq!(
-            [warnings("", current, 0), warnings(OPEN, clear | HAS_USER_TABLE, current)],
-            ["", ""]
-        );
-        assert!(
-            warnings("", current | HAS_USER_TABLE, 0).starts_with("b runs a version that does")
-        );
-        assert!(warnings(OPEN, current, 0).starts_with("b runs a version without TLS"));
-        assert!(warnings("", current, clear).starts_with("b accepts clear text"));
+    fn the_peers_that_accept_clear_text_are_named() {
+        let peers = [("a", exposure("").features()), ("b", exposure(OPEN).features())];
+        assert_eq!(clear_text_warning(peers[..1].iter().copied()), None);
+        assert!(clear_text_warning(peers.into_iter()).unwrap().starts_with("b accepts clear text"));
     }
 }

@@ -79,7 +79,7 @@ impl Instance {
     pub fn verdict(&self) -> Verdict {
         let status = self.status();
         let members = DetailedMember::listed(&status.members, &self.node.member_details());
-        self.cluster_reply_with(&status).detailed_verdict(&members, self.node.changes())
+        self.cluster_reply_with(&status).verdict(&members)
     }
 
     /// What `GET /v1/cluster` would say about faults at this node.

@@ -9,16 +9,12 @@ pub struct ClusterActivity {
     #[serde(flatten)]
     pub base: ActivityReply,
     /// The name of each hot key, in the same order, without escapes for printable UTF-8.
-    #[serde(default)]
     pub hot_key_texts: Vec<String>,
     /// The most accessed slots, in descending order.
-    #[serde(default)]
     pub hot_slots: Vec<HotSlotStatus>,
     /// The queried node's traffic in the last second.
-    #[serde(default)]
     pub node_per_second: TrafficCounts,
     /// Its traffic since it started.
-    #[serde(default)]
     pub node_total: TrafficCounts,
 }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::health::ExtendedClusterReply;
 use crate::status::{MemberState, MemberStatus};
 
 /// How long slots may go unserved in a failover, or after a node's start, before that is an outage.
@@ -25,7 +24,7 @@ pub struct Changes {
     /// Slots migrate, and no member has been absent since every slot last had its replicas. A
     /// migration adds a replica before it drops one, so only stale counts can show a lack of them.
     pub is_only_rebalancing: bool,
-    /// All members are recent enough for absent ones to retire.
+    /// Absent members retire by themselves. Only `piccolo status` of release 0.7.0 reads it.
     pub can_retire: bool,
 }
 
@@ -59,13 +58,13 @@ pub struct MemberDetails {
     pub team: Option<u32>,
 }
 
-/// One entry of `GET /v1/cluster/members`. Releases up to 0.6.0 report no details.
+/// One entry of `GET /v1/cluster/members`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DetailedMember {
-    /// The fields that every release has.
+    /// What gossip says about it.
     #[serde(flatten)]
     pub status: MemberStatus,
-    /// The fields that were added later.
+    /// What the node has observed over time.
     #[serde(flatten)]
     pub details: MemberDetails,
 }
@@ -104,34 +103,5 @@ impl MemberDetails {
             MemberState::Leaving if self.stopping => "stopping",
             _ => state.as_str(),
         }
-    }
-}
-
-impl Changes {
-    /// For a node that says nothing about time: every fault counts as lasting.
-    pub(crate) const UNKNOWN: Self = Self {
-        is_starting: false,
-        has_outage_lasted: true,
-        is_only_rebalancing: false,
-        can_retire: false,
-    };
-}
-
-impl ExtendedClusterReply {
-    /// The reported changes, or as much as the reply of an older release shows of them.
-    pub fn changes(&self, members: &[DetailedMember]) -> Changes {
-        let has = |state| members.iter().any(|it| it.status.state == state);
-        // Release 0.6.0, the first with `held`, counts the slots whose commands have waited long.
-        let counts_waits = !self.held.is_empty() && self.cluster.cluster.is_some();
-        self.changes.unwrap_or(Changes {
-            // A node lists itself from its first status on.
-            is_starting: members.is_empty(),
-            has_outage_lasted: !counts_waits,
-            is_only_rebalancing: has(MemberState::Leaving)
-                && !has(MemberState::Stopped)
-                && !has(MemberState::Suspect)
-                && !has(MemberState::Dead),
-            ..Changes::UNKNOWN
-        })
     }
 }

@@ -20,10 +20,8 @@ pub struct LeaveForecast {
     /// What the cluster would lose, although the leave is allowed.
     pub warnings: Vec<String>,
     /// The share of all replicas that would be copied to other nodes, rounded up.
-    #[serde(default)]
     pub copied_percent: u32,
     /// An estimate of their size.
-    #[serde(default)]
     pub copied_bytes: u64,
 }
 
@@ -86,6 +84,5 @@ pub struct Growth {
     /// The same in words, and why other joins would not help.
     pub text: String,
     /// Whether memory is short enough for this to matter now.
-    #[serde(default)]
     pub is_needed: bool,
 }

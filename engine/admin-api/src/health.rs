@@ -42,7 +42,6 @@ pub struct ExtendedMovesReply {
     #[serde(flatten)]
     pub moves: MovesReply,
     /// Releases up to 0.5.0 do not report their part of it.
-    #[serde(default)]
     pub missing: MissingReplicas,
 }
 
@@ -83,7 +82,6 @@ pub struct ClusterReply {
     /// Slots whose leader is dead or gone.
     pub slots_led_by_the_dead: u32,
     /// Slots whose leader this node cannot reach, and that have no known new leader.
-    #[serde(default)]
     pub slots_out_of_reach: u32,
     /// Slots that are served, but have fewer live replicas than configured.
     pub slots_short_of_copies: u32,
@@ -112,7 +110,6 @@ pub struct ExtendedClusterReply {
     #[serde(flatten)]
     pub cluster: ClusterReply,
     /// The commands that fail although their slots are led.
-    #[serde(default)]
     pub service: ServiceStatus,
     /// The size of the single-slot databases below 16, if they have keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -121,7 +118,6 @@ pub struct ExtendedClusterReply {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused_nodes: Vec<RefusedNode>,
     /// What is unprotected, and what to do. It does not affect the cluster's grade.
-    #[serde(default)]
     pub security_warnings: Vec<String>,
     /// The members whose system clocks differ from cluster time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -138,7 +134,7 @@ pub struct ExtendedClusterReply {
     /// The members that let others lead because they are or were slow.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slow_nodes: Vec<SlowNode>,
-    /// The same for slow disks. Release 0.4.0 could not parse that cause in `slow_nodes`.
+    /// The same for slow disks, which `slow_nodes` omits.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slow_disks: Vec<SlowNode>,
     /// The slots that should not be led by their first owner on the ring, and why.
@@ -156,7 +152,7 @@ pub struct ExtendedClusterReply {
     /// The settings that would speed up the current load. They do not affect the grade.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hints: Vec<String>,
-    /// What each live member holds, by name. Releases up to 0.5.0 do not report it.
+    /// What each live member holds, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub held: BTreeMap<String, HeldReplicas>,
     /// The nodes to add for more capacity. It does not affect the grade.
@@ -165,7 +161,7 @@ pub struct ExtendedClusterReply {
     /// Present if the cluster runs with `--cache`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<CacheStatus>,
-    /// What tells a routine change from a fault. Releases up to 0.6.0 do not report it.
+    /// What tells a routine change from a fault. Absent before the node's first status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changes: Option<Changes>,
 }
@@ -204,6 +200,16 @@ impl ExtendedClusterReply {
             cache: None,
             changes: None,
         }
+    }
+
+    /// The reported changes. Without them, every fault of a node that lists members has lasted.
+    pub fn changes(&self) -> Changes {
+        self.changes.unwrap_or_else(|| Changes {
+            // A node lists itself from its first status on.
+            is_starting: self.cluster.members.values().all(|count| *count == 0),
+            has_outage_lasted: true,
+            ..Changes::default()
+        })
     }
 
     /// Whether memory is short enough for the nodes that would add capacity to matter.
@@ -292,7 +298,7 @@ impl ClusterReply {
         }
     }
 
-    /// The routes show a lost leader at once, and in the reply of any release.
+    /// The routes show a lost leader at once.
     pub(crate) fn slots_unreadable(&self, service: &ServiceStatus) -> u32 {
         let all = u32::from(Slot::COUNT);
         service.slots_unreadable.clamp(all - self.slots_served(), all)

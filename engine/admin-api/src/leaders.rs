@@ -69,7 +69,7 @@ pub enum HomeReason {
     Clients = 1,
     /// Transactions or scripts across slots are frequent.
     Transactions = 2,
-    /// They keep conflicting. Only a node of release 0.5.0 gives this reason.
+    /// They keep conflicting. No node gives this reason, but it is a label of the metrics.
     Conflicts = 3,
     /// A reason of a later release.
     #[serde(other)]

@@ -46,7 +46,7 @@ impl Unavailable {
     }
 }
 
-/// What the counts of led slots do not show. All is zero in the reply of an older node.
+/// What the counts of led slots do not show.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceStatus {
@@ -75,9 +75,6 @@ pub struct ServiceStatus {
     pub client_limit_warnings: Vec<String>,
     /// The setting `read-only` is on.
     pub is_read_only: bool,
-    /// While it is on: the live members that are too old to obey it.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub ignoring_read_only: Vec<String>,
     /// The live members of releases before 0.7.0, whose links the node refuses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignoring_teams: Vec<String>,
@@ -92,13 +89,8 @@ pub struct ServiceStatus {
 impl Verdict {
     /// Adds failing writes as the first `Degraded` findings. During the elections after an outage,
     /// replaces the advice to start more nodes. A client at a limit does not lower the grade.
-    #[must_use]
-    pub fn with_service(self, service: &ServiceStatus) -> Self {
-        self.with_service_given(service, true)
-    }
-
-    /// As [`Self::with_service`]. Advises no further node for a lack of memory unless `nodes_help`.
-    pub(crate) fn with_service_given(mut self, service: &ServiceStatus, nodes_help: bool) -> Self {
+    /// Advises no further node for a lack of memory unless `nodes_help`.
+    pub(crate) fn with_service(mut self, service: &ServiceStatus, nodes_help: bool) -> Self {
         let outages = self.findings.partition_point(|finding| finding.state == Grade::Down);
         if service.is_electing && outages > 0 {
             self.findings[0].text = "some slots are not served yet: a majority of the disks is \
@@ -120,13 +112,6 @@ impl Verdict {
             };
             format!("writes fail with OOM at {names}: {advice}")
         });
-        let ignored = (!service.ignoring_read_only.is_empty()).then(|| {
-            format!(
-                "writes may still succeed at {}, since releases before 0.6.0 ignore read-only: \
-                 upgrade or stop each such node",
-                join_names(&abridged(&service.ignoring_read_only))
-            )
-        });
         let ignored_teams = (!service.ignoring_teams.is_empty()).then(|| {
             format!(
                 "slots cannot migrate to or from {}, since releases before 0.7.0 are refused: stop \
@@ -134,7 +119,7 @@ impl Verdict {
                 join_names(&abridged(&service.ignoring_teams))
             )
         });
-        for text in [ignored_teams, ignored, out_of_memory, read_only].into_iter().flatten() {
+        for text in [ignored_teams, out_of_memory, read_only].into_iter().flatten() {
             self.findings.insert(outages, Finding { state: Grade::Degraded, text });
             self.state = self.state.max(Grade::Degraded);
         }

@@ -46,16 +46,12 @@ pub struct Status {
     pub shards: Vec<ShardStatus>,
     /// A fingerprint of each cluster key, the signing key first; empty if the node has none, or its
     /// version does not report them.
-    #[serde(default)]
     pub cluster_keys: Vec<String>,
     /// The configured number of replicas per slot.
-    #[serde(default)]
     pub copies: u32,
     /// Whether an operator has paused rebalancing in the whole cluster.
-    #[serde(default)]
     pub moves_paused: bool,
     /// The health that each responding node reports of itself, by name.
-    #[serde(default)]
     pub nodes: Vec<NodeHealth>,
     /// Names of the live members that this node does not reach at present.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -244,7 +240,6 @@ pub struct NodeHealth {
     pub slots_short_of_copies: u32,
     /// How many of `slots_short_of_copies` are known to lack a complete replica; in the others a
     /// follower is only slow to reply.
-    #[serde(default)]
     pub slots_under_replicated: u32,
     /// Slots that have lost their quorum, and that `piccolo recover` would resume on this node.
     pub slots_without_majority: u32,
@@ -259,16 +254,12 @@ pub struct NodeHealth {
     /// The limit on `memory_used_bytes`; 0 for no limit.
     pub memory_limit_bytes: u64,
     /// Whether it evicts keys at that limit instead of refusing writes.
-    #[serde(default)]
     pub evicts: bool,
     /// Whether it keeps its keys on disk.
-    #[serde(default)]
     pub has_data_dir: bool,
     /// Whether it is replaying its WAL.
-    #[serde(default)]
     pub loading: bool,
     /// Whether one of its shards has not run for seconds.
-    #[serde(default)]
     pub stalled: bool,
     /// The fault of its disk, if any.
     pub disk_trouble: Option<DiskState>,

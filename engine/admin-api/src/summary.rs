@@ -73,7 +73,7 @@ fn lacking_replicas(
     let counted = members.iter().filter(|it| !it.status.lapsed && !it.details.retired);
     let is_alone = counted.count() <= 1 && reply.cluster.founding.is_none();
     let is_named = first_finding.is_some_and(|it| it.starts_with(&format_n_slots_have(count)));
-    (count > 0 && !is_alone && !is_named && !reply.changes(members).is_only_rebalancing)
+    (count > 0 && !is_alone && !is_named && !reply.changes().is_only_rebalancing)
         .then(|| count_phrase(count as usize, "slot lacks a replica", "slots lack replicas"))
 }
 

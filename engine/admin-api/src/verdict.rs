@@ -5,7 +5,7 @@ mod members;
 mod outage;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use piccolo_schema::ids::Slot;
 use piccolo_text::plural::{abridged, count_phrase, join_names, names_phrase};
@@ -87,31 +87,16 @@ struct Situation<'a> {
     service: &'a ServiceStatus,
     cache: Option<&'a CacheStatus>,
     changes: Changes,
-    /// Whether the node reports the details of members.
-    knows_details: bool,
     nodes_help: bool,
 }
 
 impl ExtendedClusterReply {
     /// Grades the cluster by everything that the node has observed.
-    pub fn verdict(&self, members: &[MemberStatus]) -> Verdict {
-        let members = DetailedMember::all(members, &BTreeMap::new());
-        self.detailed_verdict(&members, self.changes(&members))
-    }
-
-    /// As [`Self::verdict`], but tells restarts from leaves, and retired members from dead ones.
-    pub fn detailed_verdict(&self, members: &[DetailedMember], changes: Changes) -> Verdict {
-        let nodes_help = self.growth.as_ref().is_none_or(|growth| growth.nodes > 0);
-        let situation = Situation {
-            cache: self.cache.as_ref().filter(|_| self.cluster.cluster.is_some()),
-            changes,
-            knows_details: self.changes.is_some(),
-            nodes_help,
-            ..Situation::new(&self.cluster, members, &self.shortage, &self.service)
-        };
+    pub fn verdict(&self, members: &[DetailedMember]) -> Verdict {
+        let situation = Situation::new(self, members);
         situation
             .verdict()
-            .with_service_given(&self.service, nodes_help)
+            .with_service(&self.service, situation.nodes_help)
             .with_refused_nodes(&self.refused_nodes)
             .with_differences(&self.differences, &self.cluster.nodes)
             .with_slow_nodes(&self.slow_disks)
@@ -122,12 +107,8 @@ impl ExtendedClusterReply {
 }
 
 impl<'a> Situation<'a> {
-    fn new(
-        cluster: &'a ClusterReply,
-        members: &[DetailedMember],
-        shortage: &'a Shortage,
-        service: &'a ServiceStatus,
-    ) -> Self {
+    fn new(reply: &'a ExtendedClusterReply, members: &[DetailedMember]) -> Self {
+        let cluster = &reply.cluster;
         let effective = |it: &DetailedMember| DetailedMember {
             status: with_effective_state(cluster, &it.status),
             details: it.details,
@@ -138,12 +119,11 @@ impl<'a> Situation<'a> {
             cluster,
             members: counted.map(|it| it.status.clone()).collect(),
             detailed,
-            shortage,
-            service,
-            cache: None,
-            changes: Changes::UNKNOWN,
-            knows_details: false,
-            nodes_help: true,
+            shortage: &reply.shortage,
+            service: &reply.service,
+            cache: reply.cache.as_ref().filter(|_| cluster.cluster.is_some()),
+            changes: reply.changes(),
+            nodes_help: reply.growth.as_ref().is_none_or(|growth| growth.nodes > 0),
         }
     }
 
@@ -315,21 +295,6 @@ impl<'a> Situation<'a> {
 }
 
 impl Verdict {
-    /// Grades one node's view of the cluster. [`ExtendedClusterReply::verdict`] knows more.
-    pub fn of(cluster: &ClusterReply, members: &[MemberStatus]) -> Self {
-        Self::given_shortage(cluster, members, &Shortage::default())
-    }
-
-    /// As [`Self::of`], for a cluster that may lack memory or a zone for its replicas.
-    pub fn given_shortage(
-        cluster: &ClusterReply,
-        members: &[MemberStatus],
-        shortage: &Shortage,
-    ) -> Self {
-        let members = DetailedMember::all(members, &BTreeMap::new());
-        Situation::new(cluster, &members, shortage, &ServiceStatus::default()).verdict()
-    }
-
     /// Adds a finding for each wrong clock.
     #[must_use]
     pub fn with_wrong_clocks(mut self, clocks: &[WrongClock]) -> Self {

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use piccolo_admin_api::cache::CacheStatus;
-use piccolo_admin_api::changes::{Changes, DetailedMember, OUTAGE_AFTER};
+use piccolo_admin_api::changes::DetailedMember;
 use piccolo_admin_api::forecast::{Growth, Survival};
 use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply, HeldReplicas};
 use piccolo_admin_api::leaders::{Handover, Home};
 use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
-use piccolo_admin_api::ring::RingReply;
 use piccolo_admin_api::service::ServiceStatus;
-use piccolo_admin_api::status::{MemberState, NodeHealth, Status};
+use piccolo_admin_api::status::{MemberState, NodeHealth};
 use piccolo_admin_api::summary::Summary;
 use piccolo_admin_api::verdict::{Grade, Verdict};
 use piccolo_schema::ids::Slot;
@@ -62,16 +61,11 @@ pub(super) struct ClusterOverview {
 }
 
 impl ClusterOverview {
-    /// Fetches the state and grades it locally, so that it works with a node of any version.
+    /// Fetches the state and grades it.
     pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
-        let mut reply: ExtendedClusterReply = http::fetch(&flags.admin, "/v1/cluster")?;
-        let mut members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
-        let changes = match reply.changes {
-            Some(changes) => changes,
-            None => infer_changes(flags, &mut reply, &mut members)?,
-        };
-        let is_needed = reply.is_capacity_low();
-        let verdict = reply.detailed_verdict(&members, changes);
+        let reply: ExtendedClusterReply = http::fetch(&flags.admin, "/v1/cluster")?;
+        let members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
+        let verdict = reply.verdict(&members);
         Ok(Self {
             summary: Summary::of(&verdict, &reply, &members),
             verdict,
@@ -82,7 +76,7 @@ impl ClusterOverview {
             security_warnings: reply.security_warnings,
             locator: reply.locator,
             survival: reply.survival,
-            growth: reply.growth.map(|growth| Growth { is_needed, ..growth }),
+            growth: reply.growth,
             cache: reply.cache,
             hints: reply.hints,
             handovers: reply.handovers,
@@ -116,32 +110,6 @@ impl ClusterOverview {
         let details = details.iter().map(|text| with_connection_flags(text, &self.flags));
         details.fold(head, |lines, text| lines + "\n* " + &text)
     }
-}
-
-/// Finds out by further requests what a node of release 0.6.0 or older does not report.
-fn infer_changes(
-    flags: &QueryFlags,
-    reply: &mut ExtendedClusterReply,
-    members: &mut [DetailedMember],
-) -> Result<Changes, CliError> {
-    let mut changes = reply.changes(members);
-    if !reply.cluster.ready {
-        let node: Status = http::fetch(&flags.admin, "/v1/node")?;
-        changes.is_starting = node.uptime_seconds < OUTAGE_AFTER.as_secs();
-    }
-    let mut dead = members.iter_mut().filter(|it| it.status.state == MemberState::Dead).peekable();
-    if dead.peek().is_some() {
-        // A store keeps a dead member on the ring for the grace period. A cache does not show it.
-        let ring: RingReply = http::fetch(&flags.admin, "/v1/cluster/ring")?;
-        for member in dead {
-            member.details.in_grace_period = reply.cache.is_some()
-                || ring.ranges.iter().any(|range| range.owners.contains(&member.status.name));
-        }
-    }
-    // Such a node takes the stale counts of a leave for missing replicas.
-    let lacks_replicas = reply.cluster.nodes.iter().any(|node| node.slots_under_replicated > 0);
-    reply.survival.take_if(|_| changes.is_only_rebalancing && lacks_replicas);
-    Ok(changes)
 }
 
 /// Appends `flags` to each command in `advice`, so that it can be pasted as is. A node's name may

@@ -53,7 +53,7 @@ impl<'a> ClusterWithOverview<'a> {
         slots: &'a [SlotRangeStatus],
         events: Vec<Event>,
     ) -> Self {
-        let health = cluster.detailed_verdict(&members, cluster.changes(&members));
+        let health = cluster.verdict(&members);
         let summary = Summary::of(&health, &cluster, &members);
         let slots_served = u32::from(Slot::COUNT) - cluster.slots_unreadable();
         Self {

@@ -105,7 +105,7 @@ impl Diagnostics {
         let members = self.listed_members(status);
         let mut reply = self.into_cluster_reply(status);
         reply.growth = growth;
-        (reply.detailed_verdict(&members, reply.changes(&members)), reply)
+        (reply.verdict(&members), reply)
     }
 
     /// The reply of `GET /v1/cluster`, without forecasts and load hints, which no verdict needs.
@@ -279,7 +279,7 @@ mod tests {
     use crate::admin::tests::status;
 
     #[test]
-    fn a_slow_disk_is_reported_outside_the_released_list_of_slow_nodes() {
+    fn a_slow_disk_is_reported_outside_the_list_of_slow_nodes() {
         let slow = SlowNode::new("ben".into(), SlowCause::Disk);
         let diagnostics = Diagnostics { slow_nodes: vec![slow.clone()], ..Diagnostics::default() };
         let reply = diagnostics.into_cluster_reply(&status());

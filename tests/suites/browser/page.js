@@ -200,13 +200,6 @@ async function showsTheTrafficBetweenZones(page) {
   });
 }
 
-async function worksWithTheRepliesOfAnOlderRelease(page) {
-  await withChangedReplies(page, (cluster) => delete cluster.overview, async (tab) => {
-    await sees(tab, "#totals", "Nodes up3 of 3");
-    await sees(tab, "#ring", "16,384of 16,384 slotsserved");
-  });
-}
-
 // The replies of the moment between two steps of a leave, when no sender has a slot to move.
 async function saysNothingOfMovesWhileANodeAwaitsSlots(page) {
   const events = ["no slots are left to migrate", "slots are pending migration"];
@@ -353,7 +346,6 @@ const STEPS = [
   scrollsAHundredMembersWithTheProblemsFirst,
   showsAReplacedMemberWithoutAWarning,
   showsTheTrafficBetweenZones,
-  worksWithTheRepliesOfAnOlderRelease,
   saysNothingOfMovesWhileANodeAwaitsSlots,
   findsKeysAndShowsThemAsText,
   showsSlowCommandsWithoutTheirWords,

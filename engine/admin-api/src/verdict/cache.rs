@@ -56,32 +56,21 @@ impl Situation<'_> {
         let subject = phrase(names, "has retired", "have retired")?;
         let (them, commands) =
             (if names.len() == 1 { "it" } else { "them" }, format_piccolo_remove_commands(names));
-        let cure = if self.changes.can_retire {
-            "give every node a --members-dir"
-        } else {
-            "finish the upgrade to 0.7.0"
-        };
         cache.awaited.is_empty().then(|| {
             Grade::Ok.finding(format!(
                 "{subject}, but after a loss of most nodes the cache would wait for {them}: use \
-                 {commands}, or {cure}"
+                 {commands}, or give every node a --members-dir"
             ))
         })
     }
 
     fn describe_absent_cache_nodes(&self) -> Vec<String> {
         let dead = self.names(|it| it.status.state == MemberState::Dead && !it.details.retired);
-        let is_recent = self.detailed.iter().any(|it| it.details.in_grace_period);
         let dead = phrase(&dead, "is dead", "are dead").map(|subject| {
-            let sequel = if self.changes.can_retire {
-                "a member that does not return within --down-grace retires by itself".to_owned()
-            } else if is_recent {
-                "a dead member stays listed until it returns or is removed".to_owned()
-            } else {
-                let them = if dead.len() == 1 { "it" } else { "them" };
-                format!("start {them} again, or use {}", format_piccolo_remove_commands(&dead))
-            };
-            format!("{subject}, so the cache has less memory: {sequel}")
+            format!(
+                "{subject}, so the cache has less memory: a member that does not return within \
+                 --down-grace retires by itself"
+            )
         });
         let suspect = MemberState::Suspect.names_of_members_in_state(&self.members);
         let suspect = phrase(&suspect, "does not answer", "do not answer")

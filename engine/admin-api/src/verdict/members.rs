@@ -10,6 +10,9 @@ use crate::changes::DetailedMember;
 use crate::status::MemberState::{Dead, Joining, Leaving, Stopped, Suspect};
 use crate::status::MovesHealth;
 
+const GRACE_PERIOD_SEQUEL: &str = "a member that does not return within --down-grace retires by \
+    itself once other nodes have its replicas";
+
 impl Situation<'_> {
     /// The names of the members that match.
     pub(super) fn names(&self, matches: impl Fn(&DetailedMember) -> bool) -> Vec<String> {
@@ -43,31 +46,19 @@ impl Situation<'_> {
             let dead = self.names(|it| it.status.state == Dead && it.details.in_grace_period);
             vec![
                 suspects.map(|it| format!("{it}: the failover is done, and every key is served")),
-                phrase(&dead, "is dead", "are dead").map(|it| self.describe_grace_period(&it)),
+                phrase(&dead, "is dead", "are dead")
+                    .map(|it| format!("{it}: {GRACE_PERIOD_SEQUEL}")),
                 self.describe_long_dead_members(),
             ]
         };
         texts.into_iter().flatten().map(|text| Grade::Degraded.finding(text)).collect()
     }
 
-    fn describe_grace_period(&self, subject: &str) -> String {
-        let sequel = if self.changes.can_retire {
-            "retires by itself once other nodes have its replicas"
-        } else {
-            "loses its replicas to other nodes"
-        };
-        format!("{subject}: a member that does not return within --down-grace {sequel}")
-    }
-
     fn describe_long_dead_members(&self) -> Option<String> {
         let dead = self.names(|it| {
             it.status.state == Dead && !it.details.in_grace_period && !it.details.retired
         });
-        if !self.changes.can_retire {
-            let subject = phrase(&dead, "is dead: start it", "are dead: start each")?;
-            let commands = format_piccolo_remove_commands(&dead);
-            Some(format!("{subject} again under the same name, or remove it with {commands}"))
-        } else if self.running_nodes() < self.cluster.copies as usize {
+        if self.running_nodes() < self.cluster.copies as usize {
             let subject = phrase(&dead, "is dead: start it", "are dead: start each")?;
             Some(format!("{subject} again, or add a node, after which it retires by itself"))
         } else {
@@ -103,7 +94,6 @@ impl Situation<'_> {
             || has_followers
                 && !self.changes.is_only_rebalancing
                 && self.cluster.slots_led() < u32::from(Slot::COUNT);
-        let or_stopping = if self.knows_details { "" } else { " or stopping" };
         let progress = self.describe_progress();
         let findings = [
             phrase(&stopping, "is stopping", "are stopping")
@@ -118,7 +108,7 @@ impl Situation<'_> {
             phrase(&joining, "is", "are")
                 .map(|it| Grade::Ok.finding(format!("{it} {verb}{progress}"))),
             phrase(&leaving, "is leaving", "are leaving")
-                .map(|it| Grade::Ok.finding(format!("{it}{or_stopping}{progress}"))),
+                .map(|it| Grade::Ok.finding(format!("{it}{progress}"))),
         ];
         findings.into_iter().flatten().collect()
     }
@@ -150,13 +140,10 @@ impl Situation<'_> {
         };
         let lapsed = self.names(|it| it.status.lapsed && !it.details.retired);
         let lapsed = phrase(&lapsed, "has", "have").map(|subject| {
-            let sequel = if self.changes.can_retire {
-                "such a member retires by itself once every slot has all its replicas".to_owned()
-            } else {
-                format!("clean up the member list with {}", format_piccolo_remove_commands(&lapsed))
-            };
-            Grade::Ok
-                .finding(format!("{subject} been stopped for longer than --down-grace: {sequel}"))
+            Grade::Ok.finding(format!(
+                "{subject} been stopped for longer than --down-grace: such a member retires by \
+                 itself once every slot has all its replicas"
+            ))
         });
         let findings = [unreplaced(Grade::Degraded, Dead), unreplaced(Grade::Ok, Stopped), lapsed];
         findings.into_iter().flatten().collect()

@@ -269,7 +269,7 @@ fn a_worker_that_may_hold_a_majority_is_named() {
     };
     let shared = cluster("-----", 10);
     assert_eq!(text(&shared, ""), None);
-    assert_eq!(text(&shared, "ab"), None, "older nodes may share these workers");
+    assert_eq!(text(&shared, "ab"), None, "the other nodes may share these workers");
     assert_eq!(
         text(&shared, "abcdb").unwrap(),
         "no, slots would have no majority without worker b"
@@ -363,9 +363,7 @@ fn a_key_group_that_fills_its_nodes_gets_the_advice_to_spread_it() {
         known.service.out_of_memory = vec![full];
         let growth = Forecast::of(&status, &known).growth().unwrap();
         assert!(growth.nodes == 0 && growth.text.contains("spreading.md"), "{}", growth.text);
-        let mut reply = known.into_cluster_reply(&status);
-        reply.growth = Some(growth);
-        let mut findings = reply.verdict(&status.members).findings;
+        let mut findings = known.into_verdict(&status, Some(growth)).0.findings;
         findings.retain(|it| it.text.contains("--max-memory"));
         assert_eq!(findings.len(), 4, "{findings:?}");
         for text in findings.into_iter().map(|it| it.text) {

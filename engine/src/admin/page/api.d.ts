@@ -3,16 +3,11 @@
 
 /** The reply at each path under `/v1/`. */
 interface AdminApi {
-  /** A node of an older release adds no overview. */
-  "cluster?overview=true": ClusterReply & { overview?: Overview };
+  "cluster?overview=true": ClusterReply & { overview: Overview };
   "cluster/activity": ActivityReply;
-  "cluster/events": ClusterEvent[];
-  "cluster/health": Verdict;
-  "cluster/members": MemberStatus[];
   "cluster/moves/pause": { paused: true };
   "cluster/moves/resume": { paused: false };
   "cluster/ring": RingReply;
-  "cluster/slots": SlotRangeStatus[];
   "node/slowlog": SlowEntry[];
   [path: `cluster/members/${string}`]: { removing: string };
   [path: `cluster/ring/locate?key=${string}`]: LocateReply;
@@ -37,12 +32,11 @@ interface ClusterReply {
   hints?: string[];
   held?: Record<string, HeldReplicas | undefined>;
   home?: { node: string; reason: string };
-  service: { slots_unreadable: number };
   security_warnings: string[];
   locator?: { key_groups: string[]; single_slot_databases: number[] };
   shared_slot?: { leader: string; keys: number; bytes: number };
   cache?: { active_nodes: number };
-  growth?: { text: string; is_needed?: boolean };
+  growth?: { text: string; is_needed: boolean };
   survival?: { node: { text: string }; zone: { text: string } | null; worker?: { text: string } };
   cluster: string | null;
   seen_by: string;
@@ -60,9 +54,8 @@ type HeldReplicas = Record<"slots" | "keys", number>;
 interface ActivityReply {
   per_second: ActivityCounts;
   total: ActivityCounts;
-  /** Absent if a load balancer has chosen a node of an older release. */
-  node_per_second?: TrafficCounts;
-  node_total?: TrafficCounts;
+  node_per_second: TrafficCounts;
+  node_total: TrafficCounts;
   hot_keys: HotKeyStatus[];
   hot_key_texts: string[];
   hot_slots: HotSlotStatus[];

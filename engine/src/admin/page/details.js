@@ -20,10 +20,10 @@ const hitRatio = ({ hits, misses }) => hits / (hits + misses);
 /** @type {(percentage: number) => string} */
 const shareOfReads = (of) => (Number.isNaN(of) ? "no reads" : percent(of / 100));
 
-/** @type {(counts?: TrafficCounts) => Pick<Sample, "local" | "egress">} */
+/** @type {(counts: TrafficCounts) => Pick<Sample, "local" | "egress">} */
 const trafficSeries = (counts) => ({
   local: counts?.reads ? 100 * Math.max(0, 1 - counts.forwarded_reads / counts.reads) : NaN,
-  egress: counts?.cross_zone_sent_bytes ?? 0,
+  egress: counts.cross_zone_sent_bytes,
 });
 
 /** @type {(seen: Survey, timeline: Timeline) => void} */

@@ -41,18 +41,6 @@ async function ask(path, method = "GET") {
   throw new HttpError(answer.status, await answer.json().catch(() => ({})));
 }
 
-// For a load balancer that has chosen a node of an older release.
-/** @type {(cluster: ClusterReply) => Promise<Overview>} */
-async function assembleOverview({ service }) {
-  const [health, members, slots, events] = await Promise.all([
-    ask("cluster/health"),
-    ask("cluster/members"),
-    ask("cluster/slots"),
-    ask("cluster/events"),
-  ]);
-  return { health, members, slots, events, slots_served: SLOTS - service.slots_unreadable };
-}
-
 /** @type {() => Promise<Replies>} */
 async function askForAll() {
   const [cluster, slowlog, activity] = await Promise.all([
@@ -60,7 +48,7 @@ async function askForAll() {
     ask("node/slowlog"),
     ask("cluster/activity"),
   ]);
-  const overview = cluster.overview ?? (await assembleOverview(cluster));
+  const { overview } = cluster;
   // The ring is large and rarely changes, so it is fetched only when its digest or a leader
   // differs: the digest does not cover leaders that follow load or health.
   const hasSameLeaders = JSON.stringify(page.seen?.present) === JSON.stringify(overview.slots);

@@ -185,11 +185,10 @@ fn a_lost_majority_comes_first_and_says_what_to_do() {
 }
 
 #[test]
-fn the_command_that_removes_a_dead_node_can_be_pasted() {
-    let mut status = healthy();
-    (status.members[1].state, status.slots[0].leader) = (MemberState::Dead, Some("anna".into()));
-    let text = status_text(status);
-    assert!(text.contains(", or remove it with `piccolo remove ben --admin ADDR`\n"), "{text}");
+fn the_command_that_removes_a_retired_node_can_be_pasted() {
+    let details = MemberDetails { retired: true, ..MemberDetails::default() };
+    let text = text_with(MemberState::Dead, details, CURRENT, |_, _| {});
+    assert!(text.contains("the smaller cluster with `piccolo remove ben --admin ADDR`"), "{text}");
 }
 
 #[test]
@@ -432,7 +431,7 @@ fn the_advice_about_a_dead_node_of_a_cache_depends_on_whether_it_is_awaited() {
 fn text_with(
     state: MemberState,
     details: MemberDetails,
-    changes: Option<Changes>,
+    changes: Changes,
     change: impl FnOnce(&mut Status, &mut Diagnostics),
 ) -> String {
     let mut status = Status { copies: 3, ..healthy() };
@@ -441,7 +440,7 @@ fn text_with(
     (status.members[1].state, status.slots[0].leader) = (state, Some("anna".into()));
     status.nodes.retain(|node| node.name != "ben" || !state.is_silent());
     let mut diagnostics = Diagnostics {
-        changes,
+        changes: Some(changes),
         member_details: [("ben".into(), details)].into(),
         held: [("anna".into(), HeldReplicas { slots: 16384, keys: 20 })].into(),
         ..Diagnostics::default()
@@ -460,28 +459,25 @@ const CURRENT: Changes = Changes {
     can_retire: true,
 };
 
-/// A node of release 0.6.0 reports no changes.
 #[test]
 fn a_failover_is_degraded_until_its_commands_have_waited_too_long() {
-    for changes in [Some(CURRENT), None] {
-        let text = |slots_unreadable| {
-            text_with(MemberState::Suspect, MemberDetails::default(), changes, |status, it| {
-                (status.slots[0].leader, status.nodes[0].slots_led) = (Some("ben".into()), 8000);
-                it.service.slots_unreadable = slots_unreadable;
-            })
-        };
-        let failover = "DEGRADED: failover in progress: ben does not answer, and 192 slots still \
+    let text = |slots_unreadable| {
+        text_with(MemberState::Suspect, MemberDetails::default(), CURRENT, |status, it| {
+            (status.slots[0].leader, status.nodes[0].slots_led) = (Some("ben".into()), 8000);
+            it.service.slots_unreadable = slots_unreadable;
+        })
+    };
+    let failover = "DEGRADED: failover in progress: ben does not answer, and 192 slots still \
                         wait for a new leader\n\n";
-        assert!(text(0).starts_with(failover), "{}", text(0));
-        assert!(text(192).starts_with("DOWN: ") && !text(192).contains("recover"), "{}", text(192));
-    }
+    assert!(text(0).starts_with(failover), "{}", text(0));
+    assert!(text(192).starts_with("DOWN: ") && !text(192).contains("recover"), "{}", text(192));
 }
 
 #[test]
 fn a_dead_member_gets_advice_only_once_waiting_does_not_help() {
     let text = |in_grace_period, copies| {
         let details = MemberDetails { in_grace_period, ..MemberDetails::default() };
-        let text = text_with(MemberState::Dead, details, Some(CURRENT), |it, _| it.copies = copies);
+        let text = text_with(MemberState::Dead, details, CURRENT, |it, _| it.copies = copies);
         text.lines().next().unwrap().to_owned()
     };
     for (text, has_advice) in
@@ -494,18 +490,9 @@ fn a_dead_member_gets_advice_only_once_waiting_does_not_help() {
 }
 
 #[test]
-fn an_older_node_shows_a_grace_period_by_its_ring() {
-    let text = text_with(MemberState::Dead, MemberDetails::default(), None, |status, _| {
-        status.ring[0].owners.push("ben".into());
-    });
-    assert!(text.starts_with("DEGRADED: ben is dead: a member that does not return"), "{text}");
-    assert!(!text.contains("`piccolo") && !text.contains("retires"), "{text}");
-}
-
-#[test]
 fn a_member_that_has_not_reported_yet_is_no_reason_to_add_a_node() {
     let details = MemberDetails { restarted: true, ..MemberDetails::default() };
-    let text = text_with(MemberState::Joining, details, Some(CURRENT), |status, _| {
+    let text = text_with(MemberState::Joining, details, CURRENT, |status, _| {
         status.nodes.remove(1);
         status.nodes[0].slots_short_of_copies = 8192;
     });
@@ -517,9 +504,9 @@ fn a_member_that_has_not_reported_yet_is_no_reason_to_add_a_node() {
 #[test]
 fn the_creator_of_a_cluster_is_starting_and_not_joining() {
     let details = MemberDetails { joining: true, ..MemberDetails::default() };
-    let joined = text_with(MemberState::Alive, details, Some(CURRENT), |_, _| {});
+    let joined = text_with(MemberState::Alive, details, CURRENT, |_, _| {});
     assert!(joined.contains("* ben is joining\n"), "{joined}");
-    let created = text_with(MemberState::Alive, details, Some(CURRENT), |status, _| {
+    let created = text_with(MemberState::Alive, details, CURRENT, |status, _| {
         status.members.retain(|member| member.name == "ben");
     });
     assert!(created.contains("* ben is starting\n"), "{created}");
@@ -529,7 +516,7 @@ fn the_creator_of_a_cluster_is_starting_and_not_joining() {
 fn a_restart_is_degraded_until_the_reports_count_every_slot() {
     let details = MemberDetails { restarted: true, ..MemberDetails::default() };
     for (led, beginning) in [(16384, "OK: "), (16000, "DEGRADED: ben has restarted")] {
-        let text = text_with(MemberState::Alive, details, Some(CURRENT), |status, _| {
+        let text = text_with(MemberState::Alive, details, CURRENT, |status, _| {
             for node in &mut status.nodes {
                 node.slots_led = 0;
             }
@@ -543,10 +530,9 @@ fn a_restart_is_degraded_until_the_reports_count_every_slot() {
 fn stale_counts_are_excused_in_a_leave_but_not_after_an_absence() {
     let rebalancing = Changes { is_only_rebalancing: true, ..CURRENT };
     for (changes, short, beginning) in [
-        (Some(rebalancing), 400, "OK: every key is served\n* ben is leaving: 1 of 4 slots moved\n"),
-        (None, 400, "OK: every key is served\n* ben is leaving or stopping: 1 of 4 slots moved\n"),
-        (Some(rebalancing), 8192, "DEGRADED: 8192 slots have fewer live replicas"),
-        (Some(CURRENT), 400, "DEGRADED: 400 slots have fewer live replicas"),
+        (rebalancing, 400, "OK: every key is served\n* ben is leaving: 1 of 4 slots moved\n"),
+        (rebalancing, 8192, "DEGRADED: 8192 slots have fewer live replicas"),
+        (CURRENT, 400, "DEGRADED: 400 slots have fewer live replicas"),
     ] {
         let text = text_with(MemberState::Leaving, MemberDetails::default(), changes, |it, _| {
             let anna = &mut it.nodes[0];
@@ -560,7 +546,7 @@ fn stale_counts_are_excused_in_a_leave_but_not_after_an_absence() {
 #[test]
 fn a_node_that_only_stops_is_not_called_leaving() {
     let details = MemberDetails { stopping: true, ..MemberDetails::default() };
-    let text = text_with(MemberState::Leaving, details, Some(CURRENT), |_, _| {});
+    let text = text_with(MemberState::Leaving, details, CURRENT, |_, _| {});
     assert!(text.starts_with("DEGRADED: ben is stopping for a restart\n"), "{text}");
     assert!(text.contains("members  2 alive, 1 stopping\n") && !text.contains("leaving"), "{text}");
 }
@@ -569,7 +555,7 @@ fn a_node_that_only_stops_is_not_called_leaving() {
 fn a_retired_member_is_a_warning_until_it_is_replaced_and_is_listed_until_it_is_hidden() {
     let text = |replaced, hidden| {
         let details = MemberDetails { retired: true, replaced, hidden, ..MemberDetails::default() };
-        text_with(MemberState::Dead, details, Some(CURRENT), |_, _| {})
+        text_with(MemberState::Dead, details, CURRENT, |_, _| {})
     };
     let (warned, replaced, hidden) = (text(false, false), text(true, false), text(false, true));
     assert!(warned.starts_with("DEGRADED: ben has retired without a replacement"), "{warned}");
@@ -583,7 +569,7 @@ fn a_retired_member_is_a_warning_until_it_is_replaced_and_is_listed_until_it_is_
 fn a_cache_warns_even_of_a_hidden_member_that_it_would_await() {
     let details =
         MemberDetails { retired: true, replaced: true, hidden: true, ..MemberDetails::default() };
-    let text = text_with(MemberState::Dead, details, Some(CURRENT), |status, it| {
+    let text = text_with(MemberState::Dead, details, CURRENT, |status, it| {
         let awaited_after_loss = vec!["ben".into()];
         status.copies = 1;
         it.cache = Some(CacheStatus { awaited_after_loss, ..CacheStatus::default() });
@@ -597,7 +583,7 @@ fn a_cache_warns_even_of_a_hidden_member_that_it_would_await() {
 #[test]
 fn capacity_and_key_groups_are_shown_once_they_matter() {
     let text = |limit: u64, key_groups: KeyGroups| {
-        text_with(MemberState::Alive, MemberDetails::default(), Some(CURRENT), |status, it| {
+        text_with(MemberState::Alive, MemberDetails::default(), CURRENT, |status, it| {
             status.nodes.iter_mut().for_each(|node| node.memory_limit_bytes = limit << 20);
             it.locator = Some(Locator::new(key_groups, SingleSlotDatabases::default()));
         })

@@ -13,7 +13,7 @@ use piccolo_schema::time::Moment;
 use super::acceptor::RefusedClientCounts;
 use super::log_level::LogLevel;
 use crate::admin::{Diagnostics, Status, View};
-use crate::exposure::{Exposure, Peer};
+use crate::exposure::{Exposure, clear_text_warning};
 use crate::io::clock::Clock;
 use crate::io::wal_thread::WalThread;
 use crate::tls::NodeTls;
@@ -147,12 +147,8 @@ impl StatusPublisher {
         let reload_error = self.tls.reload_error();
         warnings
             .extend(reload_error.map(|why| format!("{name} cannot reload its TLS files: {why}")));
-        let members = node.members().map(|member| Peer {
-            name: &member.name,
-            features: member.features,
-            is_live: member.state.is_live(),
-        });
-        warnings.extend(self.exposure.peer_warnings(name, &members.collect::<Vec<_>>()));
+        let peers = node.members().filter(|it| it.state.is_live() && it.name != name);
+        warnings.extend(clear_text_warning(peers.map(|it| (it.name.as_str(), it.features))));
         warnings
     }
 
