@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use piccolo_admin_api::Status;
 use piccolo_admin_api::changes::DetailedMember;
-use piccolo_admin_api::health::ExtendedClusterReply;
+use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::verdict::{Grade, Verdict};
 use piccolo_schema::ids::{Era, Slot, Version};
 use piccolo_schema::time::Moment;
@@ -83,12 +83,12 @@ impl Instance {
     }
 
     /// What `GET /v1/cluster` would say about faults at this node.
-    pub fn cluster_reply(&self) -> ExtendedClusterReply {
+    pub fn cluster_reply(&self) -> ClusterReply {
         self.cluster_reply_with(&self.status())
     }
 
-    fn cluster_reply_with(&self, status: &Status) -> ExtendedClusterReply {
-        let mut reply = ExtendedClusterReply::of(status, Vec::new());
+    fn cluster_reply_with(&self, status: &Status) -> ClusterReply {
+        let mut reply = ClusterReply::of(status);
         reply.shortage = self.node.shortage();
         reply.service = self.node.service_status();
         reply.slow_nodes = self.node.slow_nodes();

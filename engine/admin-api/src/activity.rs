@@ -2,12 +2,19 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The whole reply. Fields that an older node does not send are empty.
+/// The hits, evictions, errors and hot keys of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClusterActivity {
-    /// The fields of release 0.3.0.
-    #[serde(flatten)]
-    pub base: ActivityReply,
+    /// The counts in the last second.
+    pub per_second: ActivityCounts,
+    /// The counts since each node started.
+    pub total: ActivityCounts,
+    /// The most accessed keys, in descending order.
+    pub hot_keys: Vec<HotKeyStatus>,
+    /// If the client may not read key names: what to do about it.
+    pub hot_keys_hidden_because: Option<String>,
+    /// The running members that the figures do not include, because they have not reported.
+    pub missing: Vec<String>,
     /// The name of each hot key, in the same order, without escapes for printable UTF-8.
     pub hot_key_texts: Vec<String>,
     /// The most accessed slots, in descending order.
@@ -34,21 +41,6 @@ impl TrafficCounts {
     pub fn new(reads: u64, forwarded_reads: u64, cross_zone_sent_bytes: u64) -> Self {
         Self { reads, forwarded_reads, cross_zone_sent_bytes }
     }
-}
-
-/// The hits, evictions, errors and hot keys of the cluster.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct ActivityReply {
-    /// The counts in the last second.
-    pub per_second: ActivityCounts,
-    /// The counts since each node started.
-    pub total: ActivityCounts,
-    /// The most accessed keys, in descending order.
-    pub hot_keys: Vec<HotKeyStatus>,
-    /// If the client may not read key names: what to do about it.
-    pub hot_keys_hidden_because: Option<String>,
-    /// The running members that the figures do not include, because they have not reported.
-    pub missing: Vec<String>,
 }
 
 /// Sums over the nodes that have reported.

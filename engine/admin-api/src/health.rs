@@ -33,16 +33,9 @@ pub struct MovesReply {
     pub total: MovesHealth,
     /// The progress of each node that has slots to migrate, or has migrated some, by name.
     pub nodes: BTreeMap<String, MovesHealth>,
-}
-
-/// A [`MovesReply`] and the fields that were added to its JSON later.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct ExtendedMovesReply {
-    /// The fields that every release has.
-    #[serde(flatten)]
-    pub moves: MovesReply,
-    /// Releases up to 0.5.0 do not report their part of it.
-    pub missing: MissingReplicas,
+    /// Absent in the reply of `GET /v1/cluster`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<MissingReplicas>,
 }
 
 /// The replicas that are still to be copied to available nodes.
@@ -100,15 +93,6 @@ pub struct ClusterReply {
     /// The data directory of the node that replies, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskStatus>,
-}
-
-/// A [`ClusterReply`] and the fields that were added to its JSON later. Users of the released
-/// library may build that struct with a literal, which a new field would break.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct ExtendedClusterReply {
-    /// The fields that every release has.
-    #[serde(flatten)]
-    pub cluster: ClusterReply,
     /// The commands that fail although their slots are led.
     pub service: ServiceStatus,
     /// The size of the single-slot databases below 16, if they have keys.
@@ -175,69 +159,8 @@ pub struct HeldReplicas {
     pub keys: u64,
 }
 
-impl ExtendedClusterReply {
-    /// The reply of the node with this status.
-    pub fn of(status: &Status, security_warnings: Vec<String>) -> Self {
-        Self {
-            cluster: ClusterReply::of(status),
-            service: ServiceStatus::default(),
-            shared_slot: None,
-            refused_nodes: Vec::new(),
-            security_warnings,
-            wrong_clocks: Vec::new(),
-            differences: Vec::new(),
-            versions: BTreeMap::new(),
-            shortage: Shortage::default(),
-            slow_nodes: Vec::new(),
-            slow_disks: Vec::new(),
-            handovers: Vec::new(),
-            home: None,
-            locator: None,
-            survival: None,
-            hints: Vec::new(),
-            held: BTreeMap::new(),
-            growth: None,
-            cache: None,
-            changes: None,
-        }
-    }
-
-    /// The reported changes. Without them, every fault of a node that lists members has lasted.
-    pub fn changes(&self) -> Changes {
-        self.changes.unwrap_or_else(|| Changes {
-            // A node lists itself from its first status on.
-            is_starting: self.cluster.members.values().all(|count| *count == 0),
-            has_outage_lasted: true,
-            ..Changes::default()
-        })
-    }
-
-    /// Whether memory is short enough for the nodes that would add capacity to matter.
-    pub fn is_capacity_low(&self) -> bool {
-        let is_filling = |node: &NodeHealth| {
-            let percent = node.memory_used_bytes.saturating_mul(100);
-            percent.checked_div(node.memory_limit_bytes) >= Some(CAPACITY_LOW_FROM_PERCENT)
-        };
-        self.cluster.nodes.iter().any(is_filling)
-            || !self.shortage.nodes.is_empty()
-            || !self.service.out_of_memory.is_empty()
-    }
-
-    /// The number of slots that cannot be read through the node.
-    pub fn slots_unreadable(&self) -> u32 {
-        self.cluster.slots_unreadable(&self.service)
-    }
-
-    /// The number of slots that cannot be written through the node, whatever memory is free.
-    pub fn slots_unwritable(&self) -> u32 {
-        let refusing =
-            self.service.slots_read_only.saturating_add(self.service.slots_lacking_disks);
-        self.slots_unreadable().saturating_add(refusing).min(Slot::COUNT.into())
-    }
-}
-
 impl ClusterReply {
-    /// Summarizes one node's view of its cluster.
+    /// The fields that follow from a node's status.
     pub fn of(status: &Status) -> Self {
         let count = |state| status.members.iter().filter(|member| member.state == state).count();
         // The slots of an unresponsive node may have failed over by now.
@@ -283,11 +206,12 @@ impl ClusterReply {
             unreachable: status.unreachable.clone(),
             links_down: status.links_down.clone(),
             disk: status.disk.clone(),
+            ..Self::default()
         }
     }
 
     /// The number of slots with a live, reachable leader, which may still
-    /// [fail to serve](ExtendedClusterReply::slots_unreadable). A migrating slot may briefly be in
+    /// [fail to serve](Self::slots_unreadable). A migrating slot may briefly be in
     /// no node's report, so the reported counts are used only during an outage.
     pub fn slots_served(&self) -> u32 {
         let unled =
@@ -298,10 +222,39 @@ impl ClusterReply {
         }
     }
 
-    /// The routes show a lost leader at once.
-    pub(crate) fn slots_unreadable(&self, service: &ServiceStatus) -> u32 {
+    /// The reported changes. Without them, every fault of a node that lists members has lasted.
+    pub fn changes(&self) -> Changes {
+        self.changes.unwrap_or_else(|| Changes {
+            // A node lists itself from its first status on.
+            is_starting: self.members.values().all(|count| *count == 0),
+            has_outage_lasted: true,
+            ..Changes::default()
+        })
+    }
+
+    /// Whether memory is short enough for the nodes that would add capacity to matter.
+    pub fn is_capacity_low(&self) -> bool {
+        let is_filling = |node: &NodeHealth| {
+            let percent = node.memory_used_bytes.saturating_mul(100);
+            percent.checked_div(node.memory_limit_bytes) >= Some(CAPACITY_LOW_FROM_PERCENT)
+        };
+        self.nodes.iter().any(is_filling)
+            || !self.shortage.nodes.is_empty()
+            || !self.service.out_of_memory.is_empty()
+    }
+
+    /// The number of slots that cannot be read through the node.
+    pub fn slots_unreadable(&self) -> u32 {
+        // The routes show a lost leader at once.
         let all = u32::from(Slot::COUNT);
-        service.slots_unreadable.clamp(all - self.slots_served(), all)
+        self.service.slots_unreadable.clamp(all - self.slots_served(), all)
+    }
+
+    /// The number of slots that cannot be written through the node, whatever memory is free.
+    pub fn slots_unwritable(&self) -> u32 {
+        let refusing =
+            self.service.slots_read_only.saturating_add(self.service.slots_lacking_disks);
+        self.slots_unreadable().saturating_add(refusing).min(Slot::COUNT.into())
     }
 
     /// Whether leaderless slots should have a majority of their disks without `absent` members.
@@ -332,6 +285,6 @@ impl MovesReply {
         let busy = status.nodes.iter().filter(|node| has_part(node.moves));
         let nodes: BTreeMap<_, _> = busy.map(|node| (node.name.clone(), node.moves)).collect();
         let total = nodes.values().copied().reduce(MovesHealth::merge).unwrap_or_default();
-        Self { paused: status.moves_paused, total, nodes }
+        Self { paused: status.moves_paused, total, nodes, missing: None }
     }
 }

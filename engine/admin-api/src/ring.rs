@@ -4,7 +4,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_text::plural::count_phrase;
 use serde::{Deserialize, Serialize};
 
-use crate::health::{ClusterReply, ExtendedClusterReply};
+use crate::health::ClusterReply;
 use crate::leaders::{Handover, Home};
 use crate::status::{MemberStatus, RangeStatus, SlotRangeStatus};
 
@@ -15,14 +15,6 @@ pub struct RingReply {
     pub digest: String,
     /// The target placement: which nodes should own which slots.
     pub ranges: Vec<RangeStatus>,
-}
-
-/// A [`RingReply`], and the fields that were added after that type was released.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExtendedRingReply {
-    /// The released fields.
-    #[serde(flatten)]
-    pub ring: RingReply,
     /// The first owner of each slot on the hash ring, if health or load has chosen other leaders.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ring_leaders: Vec<SlotRangeStatus>,
@@ -41,14 +33,6 @@ pub struct LocateReply {
     pub leader: Option<String>,
     /// Address of the leader for Redis clients.
     pub client: Option<String>,
-}
-
-/// A [`LocateReply`], and the fields that were added after that type was released.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExtendedLocateReply {
-    /// The released fields.
-    #[serde(flatten)]
-    pub location: LocateReply,
     /// Why the intended leader is not the slot's first owner on the ring, if it is not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<Handover>,
@@ -62,17 +46,13 @@ pub struct ExtendedLocateReply {
 
 impl LocateReply {
     /// Why commands for the slot fail, or may: leaders report how many slots fail, but not which.
-    pub fn warning(
-        &self,
-        reply: &ExtendedClusterReply,
-        members: &[MemberStatus],
-    ) -> Option<String> {
+    pub fn find_warning(&self, reply: &ClusterReply, members: &[MemberStatus]) -> Option<String> {
         let unserved = |cause: &str| Some(format!("this slot is not served, because {cause}"));
         let Some(leader) = &self.leader else { return unserved("it has no known leader") };
         if !members.iter().any(|it| it.name == *leader && !it.state.is_dead_or_gone()) {
             return unserved("its leader is dead or has left");
         }
-        let ClusterReply { seen_by, unreachable, nodes, .. } = &reply.cluster;
+        let ClusterReply { seen_by, unreachable, nodes, .. } = reply;
         if unreachable.contains(leader) {
             return unserved(&format!("{seen_by} cannot reach {leader}"));
         }
@@ -90,11 +70,5 @@ impl LocateReply {
             let slots = count_phrase(count as usize, "slot", "slots");
             format!("{commands} of {slots} fail, which may include this one")
         })
-    }
-}
-
-impl From<LocateReply> for ExtendedLocateReply {
-    fn from(location: LocateReply) -> Self {
-        Self { location, handover: None, home: None, warning: None }
     }
 }

@@ -5,7 +5,7 @@ use piccolo_text::plural::{abridged, count_phrase, names_phrase};
 use serde::Serialize;
 
 use crate::changes::DetailedMember;
-use crate::health::ExtendedClusterReply;
+use crate::health::ClusterReply;
 use crate::status::MemberStatus;
 use crate::verdict::{Grade, Verdict, format_n_slots_have};
 
@@ -24,13 +24,13 @@ pub struct Summary {
 
 impl Summary {
     /// Summarizes the `verdict` on a `reply`, which should have its forecast of survival.
-    pub fn of(verdict: &Verdict, reply: &ExtendedClusterReply, members: &[DetailedMember]) -> Self {
+    pub fn of(verdict: &Verdict, reply: &ClusterReply, members: &[DetailedMember]) -> Self {
         let mut details: Vec<String> = verdict.findings.iter().map(|it| it.text.clone()).collect();
         let is_ok = verdict.state == Grade::Ok;
         let has_lost_writes = !reply.service.lost_writes.is_empty();
         let mut clauses = Vec::new();
         // With two replicas, the first finding of an `OK` verdict is the warning about them.
-        if !details.is_empty() && (!is_ok || reply.cluster.copies == 2) {
+        if !details.is_empty() && (!is_ok || reply.copies == 2) {
             clauses.push(details.remove(0));
         }
         let lacking = lacking_replicas(reply, members, clauses.first());
@@ -65,19 +65,19 @@ pub fn members_lacking_zone<'a>(
 /// The slots that lack replicas, unless the first finding is about them. A lone node expects no
 /// replicas, and during a join or a leave only stale counts can show a lack.
 fn lacking_replicas(
-    reply: &ExtendedClusterReply,
+    reply: &ClusterReply,
     members: &[DetailedMember],
     first_finding: Option<&String>,
 ) -> Option<String> {
-    let count = reply.cluster.slots_short_of_copies;
+    let count = reply.slots_short_of_copies;
     let counted = members.iter().filter(|it| !it.status.lapsed && !it.details.retired);
-    let is_alone = counted.count() <= 1 && reply.cluster.founding.is_none();
+    let is_alone = counted.count() <= 1 && reply.founding.is_none();
     let is_named = first_finding.is_some_and(|it| it.starts_with(&format_n_slots_have(count)));
     (count > 0 && !is_alone && !is_named && !reply.changes().is_only_rebalancing)
         .then(|| count_phrase(count as usize, "slot lacks a replica", "slots lack replicas"))
 }
 
-fn zone_risk(reply: &ExtendedClusterReply, members: &[DetailedMember]) -> Option<String> {
+fn zone_risk(reply: &ClusterReply, members: &[DetailedMember]) -> Option<String> {
     if let Some(subject) = members_lacking_zone(members.iter().map(|it| &it.status)) {
         return Some(format!("{subject}, while other nodes have one"));
     }

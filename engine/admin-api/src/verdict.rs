@@ -16,9 +16,8 @@ use crate::cache::CacheStatus;
 use crate::changes::{Changes, DetailedMember};
 use crate::clock::WrongClock;
 use crate::forecast::SPREADING_ADVICE;
-use crate::health::{ClusterReply, ExtendedClusterReply};
-use crate::service::ServiceStatus;
-use crate::shortage::{PLACEMENT_PERCENT_MAX, Shortage};
+use crate::health::ClusterReply;
+use crate::shortage::PLACEMENT_PERCENT_MAX;
 use crate::slow_node::{SlowCause, SlowNode};
 use crate::status::{DiskState, LinkDown, MemberState, MemberStatus, NodeHealth, WholeDatabase};
 use outage::outage_finding;
@@ -83,14 +82,12 @@ struct Situation<'a> {
     detailed: Vec<DetailedMember>,
     /// The same without those that nothing waits for.
     members: Vec<MemberStatus>,
-    shortage: &'a Shortage,
-    service: &'a ServiceStatus,
     cache: Option<&'a CacheStatus>,
     changes: Changes,
     nodes_help: bool,
 }
 
-impl ExtendedClusterReply {
+impl ClusterReply {
     /// Grades the cluster by everything that the node has observed.
     pub fn verdict(&self, members: &[DetailedMember]) -> Verdict {
         let situation = Situation::new(self, members);
@@ -98,17 +95,16 @@ impl ExtendedClusterReply {
             .verdict()
             .with_service(&self.service, situation.nodes_help)
             .with_refused_nodes(&self.refused_nodes)
-            .with_differences(&self.differences, &self.cluster.nodes)
+            .with_differences(&self.differences, &self.nodes)
             .with_slow_nodes(&self.slow_disks)
             .with_slow_nodes(&self.slow_nodes)
             .with_wrong_clocks(&self.wrong_clocks)
-            .with_replica_warning(self.cluster.copies)
+            .with_replica_warning(self.copies)
     }
 }
 
 impl<'a> Situation<'a> {
-    fn new(reply: &'a ExtendedClusterReply, members: &[DetailedMember]) -> Self {
-        let cluster = &reply.cluster;
+    fn new(cluster: &'a ClusterReply, members: &[DetailedMember]) -> Self {
         let effective = |it: &DetailedMember| DetailedMember {
             status: with_effective_state(cluster, &it.status),
             details: it.details,
@@ -119,20 +115,19 @@ impl<'a> Situation<'a> {
             cluster,
             members: counted.map(|it| it.status.clone()).collect(),
             detailed,
-            shortage: &reply.shortage,
-            service: &reply.service,
-            cache: reply.cache.as_ref().filter(|_| cluster.cluster.is_some()),
-            changes: reply.changes(),
-            nodes_help: reply.growth.as_ref().is_none_or(|growth| growth.nodes > 0),
+            cache: cluster.cache.as_ref().filter(|_| cluster.cluster.is_some()),
+            changes: cluster.changes(),
+            nodes_help: cluster.growth.as_ref().is_none_or(|growth| growth.nodes > 0),
         }
     }
 
     fn verdict(&self) -> Verdict {
-        let Self { cluster, members, service, shortage, .. } = self;
+        let Self { cluster, members, .. } = self;
+        let ClusterReply { service, shortage, .. } = cluster;
         let has_lasted = self.changes.has_outage_lasted || service.slots_unreadable > 0;
         let outage = (self.cache)
-            .and_then(|cache| cache::outage_finding(cache, cluster, members, service))
-            .or_else(|| outage_finding(cluster, members, service, has_lasted));
+            .and_then(|cache| cache::outage_finding(cache, cluster, members))
+            .or_else(|| outage_finding(cluster, members, has_lasted));
         // Without service no node is ready, so readiness is worth showing only during WAL replay.
         let is_readiness_implied = outage.is_some() && !cluster.nodes.iter().any(|it| it.loading);
         let is_down =
@@ -183,14 +178,14 @@ impl<'a> Situation<'a> {
         (!lacks_quorum || unresponsive_member_names(&self.members).is_empty())
             && cluster.cluster.is_some()
             && cluster.links_down.is_empty()
-            && !self.service.are_users_unconfirmed
+            && !cluster.service.are_users_unconfirmed
             && !cluster.nodes.iter().all(|node| node.loading)
     }
 
     /// The findings for the disks, links, shards and flags of running nodes.
     fn node_fault_findings(&self) -> Vec<Finding> {
         let cluster = self.cluster;
-        let mut findings = Vec::from_iter(refused_writes_finding(cluster, self.service));
+        let mut findings = Vec::from_iter(refused_writes_finding(cluster));
         findings.extend(describe_down_links(cluster).map(|text| Grade::Degraded.finding(text)));
         findings.extend(seed_in_other_cluster_finding(cluster));
         findings.extend(first_few(
@@ -233,15 +228,15 @@ impl<'a> Situation<'a> {
     }
 
     fn explain_replica_gap(&self) -> String {
-        let Self { cluster, members, shortage, .. } = self;
-        let (replicas, is_stalled) = (cluster.copies as usize, self.service.are_moves_stalled);
+        let Self { cluster, members, .. } = self;
+        let (replicas, is_stalled) = (cluster.copies as usize, cluster.service.are_moves_stalled);
         let stopped = MemberState::Stopped.names_of_members_in_state(members);
         let absent_members = unresponsive_member_names(members);
         let is_awaiting_members = !absent_members.is_empty()
             && (cluster.moves.total.slots_left == 0 || cluster.moves.paused)
             && !has_disk_fault(cluster);
         let awaits_grace_period =
-            self.service.awaits_grace_period && cluster.moves.total.slots_done == 0;
+            cluster.service.awaits_grace_period && cluster.moves.total.slots_done == 0;
         match self.running_nodes() {
             _ if !cluster.links_down.is_empty() && absent_members.is_empty() => {
                 "the other replicas catch up once the links are repaired".into()
@@ -263,7 +258,9 @@ impl<'a> Situation<'a> {
             _ if cluster.moves.total.slots_left > 0 && !is_stalled && !awaits_grace_period => {
                 "more are being created".into()
             }
-            _ if !shortage.is_empty() => "the cluster lacks memory or a zone for more".into(),
+            _ if !cluster.shortage.is_empty() => {
+                "the cluster lacks memory or a zone for more".into()
+            }
             _ if is_stalled && !is_awaiting_members => {
                 format!("their repair makes no progress; {}", fault_advice(cluster))
             }
@@ -289,7 +286,7 @@ impl<'a> Situation<'a> {
         let are_counts_stale = self.changes.is_only_rebalancing
             && short as usize * nodes * LOST_NODE_TO_STALE_COUNT_RATIO <= replicas;
         nodes >= cluster.copies as usize
-            && !self.service.are_moves_stalled
+            && !cluster.service.are_moves_stalled
             && (are_followers_late || are_counts_stale)
     }
 }
@@ -347,7 +344,8 @@ fn unserved_slot_count(cluster: &ClusterReply) -> u32 {
 }
 
 /// A `Degraded` finding if leaders refuse writes because of disk faults.
-fn refused_writes_finding(cluster: &ClusterReply, service: &ServiceStatus) -> Option<Finding> {
+fn refused_writes_finding(cluster: &ClusterReply) -> Option<Finding> {
+    let service = &cluster.service;
     (service.slots_lacking_disks > 0).then(|| {
         let slots = count_phrase(service.slots_lacking_disks as usize, "slot", "slots");
         Grade::Degraded.finding(format!("writes to {slots} fail: {}", fault_advice(cluster)))

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Args;
-use piccolo_admin_api::ring::ExtendedLocateReply;
+use piccolo_admin_api::ring::LocateReply;
 use piccolo_program::text::escaped;
 
 use super::error::CliError;
@@ -30,15 +30,14 @@ pub struct LocateFlags {
 pub fn run(flags: LocateFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let key = http::percent_encoded(&flags.key.into_vec());
     let path = format!("/v1/cluster/ring/locate?key={key}");
-    let reply: ExtendedLocateReply = http::fetch(&flags.ask.admin, &path)?;
-    let located = &reply.location;
+    let reply: LocateReply = http::fetch(&flags.ask.admin, &path)?;
     let mut table = Table::new(&["KEY", "SLOT", "LEADER", "CLIENT", "SHOULD BE"]);
     table.row([
-        located.key.replace(char::is_control, "?"),
-        located.slot.to_string(),
-        located.leader.clone().unwrap_or_default(),
-        located.client.clone().unwrap_or_default(),
-        located.desired.clone().unwrap_or_default(),
+        reply.key.replace(char::is_control, "?"),
+        reply.slot.to_string(),
+        reply.leader.clone().unwrap_or_default(),
+        reply.client.clone().unwrap_or_default(),
+        reply.desired.clone().unwrap_or_default(),
     ]);
     flags.ask.output.write(out, &reply, |out| {
         table.write(out)?;
@@ -48,8 +47,7 @@ pub fn run(flags: LocateFlags, out: &mut dyn Write) -> Result<(), CliError> {
         if let Some(home) = &reply.home {
             return writeln!(out, "\nleaders are {}", escaped(&home.to_string()));
         }
-        let Some((handover, desired)) = reply.handover.as_ref().zip(located.desired.as_ref())
-        else {
+        let Some((handover, desired)) = reply.handover.as_ref().zip(reply.desired.as_ref()) else {
             return Ok(());
         };
         writeln!(out, "\n{}", escaped(&format!("{desired} should lead, because {handover}")))

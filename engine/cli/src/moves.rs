@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use piccolo_admin_api::health::{ExtendedMovesReply, MovesReply};
+use piccolo_admin_api::health::MovesReply;
 use piccolo_admin_api::status::MovesHealth;
 use piccolo_text::plural::count_phrase;
 
@@ -56,8 +56,8 @@ pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let seconds = PAUSE_RESUME_TIMEOUT_SECONDS;
     let deadline = Deadline::after(Duration::from_secs(seconds));
     let reply = loop {
-        match http::fetch::<ExtendedMovesReply>(admin, "/v1/cluster/moves")? {
-            reply if paused.is_none_or(|paused| paused == reply.moves.paused) => break reply,
+        match http::fetch::<MovesReply>(admin, "/v1/cluster/moves")? {
+            reply if paused.is_none_or(|paused| paused == reply.paused) => break reply,
             _ => deadline.pause_or(POLL_INTERVAL, CliError::NotPaused { seconds })?,
         }
     };
@@ -70,8 +70,8 @@ pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
 }
 
 /// Prints the overall progress, then a row for each node that sends slots.
-fn print_rebalancing_table(reply: &ExtendedMovesReply, out: &mut dyn Write) -> std::io::Result<()> {
-    let ExtendedMovesReply { moves, missing } = reply;
+fn print_rebalancing_table(moves: &MovesReply, out: &mut dyn Write) -> std::io::Result<()> {
+    let missing = moves.missing.unwrap_or_default();
     // Blocked slots lack replicas, but do not count as left.
     let idle = if missing.replicas > 0 { "waiting to move slots" } else { NO_MOVES };
     writeln!(out, "{}", describe_progress_or(moves, idle))?;

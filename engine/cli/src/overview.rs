@@ -1,18 +1,10 @@
 //! One node's view of the whole cluster, which `piccolo status` and `piccolo top` both display.
 
-use std::collections::BTreeMap;
-
-use piccolo_admin_api::cache::CacheStatus;
 use piccolo_admin_api::changes::DetailedMember;
-use piccolo_admin_api::forecast::{Growth, Survival};
-use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply, HeldReplicas};
-use piccolo_admin_api::leaders::{Handover, Home};
-use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
-use piccolo_admin_api::service::ServiceStatus;
+use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::status::{MemberState, NodeHealth};
 use piccolo_admin_api::summary::Summary;
 use piccolo_admin_api::verdict::{Grade, Verdict};
-use piccolo_schema::ids::Slot;
 use serde::Serialize;
 
 use super::error::CliError;
@@ -29,30 +21,6 @@ pub(super) struct ClusterOverview {
     /// The queried node's reply to `GET /v1/cluster`.
     #[serde(flatten)]
     pub(super) cluster: ClusterReply,
-    pub(super) service: ServiceStatus,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) shared_slot: Option<SharedSlot>,
-    pub(super) security_warnings: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) locator: Option<LocatorStatus>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) survival: Option<Survival>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) growth: Option<Growth>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) cache: Option<CacheStatus>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) hints: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) handovers: Vec<Handover>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) home: Option<Home>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) held: BTreeMap<String, HeldReplicas>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) versions: BTreeMap<String, String>,
-    #[serde(skip)]
-    pub(super) slots_served: u32,
     #[serde(skip)]
     pub(super) members: Vec<DetailedMember>,
     /// The flags that another command needs to reach the same node.
@@ -63,29 +31,11 @@ pub(super) struct ClusterOverview {
 impl ClusterOverview {
     /// Fetches the state and grades it.
     pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
-        let reply: ExtendedClusterReply = http::fetch(&flags.admin, "/v1/cluster")?;
+        let reply: ClusterReply = http::fetch(&flags.admin, "/v1/cluster")?;
         let members: Vec<_> = http::fetch(&flags.admin, "/v1/cluster/members")?;
         let verdict = reply.verdict(&members);
-        Ok(Self {
-            summary: Summary::of(&verdict, &reply, &members),
-            verdict,
-            slots_served: u32::from(Slot::COUNT) - reply.slots_unreadable(),
-            cluster: reply.cluster,
-            service: reply.service,
-            shared_slot: reply.shared_slot,
-            security_warnings: reply.security_warnings,
-            locator: reply.locator,
-            survival: reply.survival,
-            growth: reply.growth,
-            cache: reply.cache,
-            hints: reply.hints,
-            handovers: reply.handovers,
-            home: reply.home,
-            held: reply.held,
-            versions: reply.versions,
-            members,
-            flags: flags.admin.flags(),
-        })
+        let summary = Summary::of(&verdict, &reply, &members);
+        Ok(Self { verdict, summary, cluster: reply, members, flags: flags.admin.flags() })
     }
 
     /// Each member that has not left, with its own health report if it responds.

@@ -7,9 +7,9 @@ use std::io::Write;
 use std::time::Duration;
 
 use piccolo_admin_api::changes::DetailedMember;
-use piccolo_admin_api::health::ExtendedClusterReply;
+use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::leaders::Home;
-use piccolo_admin_api::ring::{ExtendedRingReply, RingReply};
+use piccolo_admin_api::ring::RingReply;
 use piccolo_admin_api::status::{MemberState, MemberStatus, RangeStatus, SlotRangeStatus, Status};
 use piccolo_program::text::escaped;
 use piccolo_schema::ids::Slot;
@@ -34,9 +34,6 @@ struct RingView {
     /// The desired placement: which nodes the ring assigns to each range of slots.
     #[serde(flatten)]
     ring: RingReply,
-    /// The first owners on the hash ring, if other leaders are desired.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    ring_leaders: Vec<SlotRangeStatus>,
     /// The actual leader of each range of slots.
     slots: Vec<SlotRangeStatus>,
     nodes: Vec<NodeShare>,
@@ -68,17 +65,17 @@ struct NodeShare {
 ///
 /// If a request fails, or the output cannot be written.
 pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
-    let ExtendedRingReply { ring, ring_leaders } = http::fetch(&flags.admin, "/v1/cluster/ring")?;
+    let ring: RingReply = http::fetch(&flags.admin, "/v1/cluster/ring")?;
     let slots: Vec<SlotRangeStatus> = http::fetch(&flags.admin, "/v1/cluster/slots")?;
     let members: Vec<DetailedMember> = http::fetch(&flags.admin, "/v1/cluster/members")?;
-    let ExtendedClusterReply { cluster, home, .. } = http::fetch(&flags.admin, "/v1/cluster")?;
+    let cluster: ClusterReply = http::fetch(&flags.admin, "/v1/cluster")?;
     let reported =
         |name: &str| cluster.nodes.iter().find(|node| node.name == name).map(|node| node.keys);
     let keys = |member: &MemberStatus| {
         fetch_led_key_count(&flags.admin, member).or_else(|| reported(&member.name))
     };
     let nodes = compute_node_shares(&ring, &slots, &members, keys);
-    let view = RingView { ring, ring_leaders, slots, nodes, home };
+    let view = RingView { ring, slots, nodes, home: cluster.home };
     let columns = terminal_columns(terminal::supports_ansi());
     flags.output.write(out, &view, |out| draw(&view, columns, terminal::is_colored(), out))
 }
@@ -136,10 +133,8 @@ fn draw(
     let nodes: Vec<(&str, MemberState)> =
         view.nodes.iter().map(|node| (node.name.as_str(), node.state)).collect();
     // With gathered leaders, the desired ones would all be the same letter.
-    let on_ring = view.ring_leaders.iter().filter(|_| view.home.is_some()).map(|it| RangeStatus {
-        first: it.first,
-        last: it.last,
-        owners: it.leader.iter().cloned().collect(),
+    let on_ring = view.ring.ring_leaders.iter().filter(|_| view.home.is_some()).map(|it| {
+        RangeStatus { first: it.first, last: it.last, owners: it.leader.iter().cloned().collect() }
     });
     let on_ring: Vec<_> = on_ring.collect();
     let ranges = if on_ring.is_empty() { &view.ring.ranges } else { &on_ring };

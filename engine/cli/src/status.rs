@@ -134,25 +134,26 @@ fn draw(
 ) -> std::io::Result<()> {
     let cluster = &overview.cluster;
     writeln!(out, "{}", overview.format_grade_and_findings(colored))?;
-    for warning in &overview.security_warnings {
+    for warning in &cluster.security_warnings {
         writeln!(out, "unprotected: {}", escaped(warning))?;
     }
-    for hint in &overview.hints {
+    for hint in &cluster.hints {
         writeln!(out, "hint: {}", escaped(hint))?;
     }
     writeln!(out)?;
     let id = cluster.cluster.as_deref().unwrap_or("none yet");
     writeln!(out, "cluster  {id}, as {} sees it", cluster.seen_by)?;
     writeln!(out, "members  {}", describe_state_counts(&overview.members))?;
-    if !overview.versions.is_empty() {
-        writeln!(out, "version  {}", describe_versions(&overview.versions))?;
+    if !cluster.versions.is_empty() {
+        writeln!(out, "version  {}", describe_versions(&cluster.versions))?;
     }
-    writeln!(out, "slots    {} of {} led", overview.slots_served, Slot::COUNT)?;
+    let served = u32::from(Slot::COUNT) - cluster.slots_unreadable();
+    writeln!(out, "slots    {served} of {} led", Slot::COUNT)?;
     let shown = if lists_all { usize::MAX } else { HANDOVERS_SHOWN_MAX };
-    if let Some(home) = &overview.home {
+    if let Some(home) = &cluster.home {
         writeln!(out, "leaders  {}", escaped(&home.to_string()))?;
     }
-    let mut handovers = overview.handovers.iter().filter(|it| it.reason != HandoverReason::Home);
+    let mut handovers = cluster.handovers.iter().filter(|it| it.reason != HandoverReason::Home);
     for handover in handovers.by_ref().take(shown) {
         let (reason, slots) = (handover.to_string(), handover.slots);
         writeln!(out, "leaders  {}, so others should lead {slots} of its slots", escaped(&reason))?;
@@ -160,7 +161,7 @@ fn draw(
     if let more @ 1.. = handovers.count() {
         writeln!(out, "         and {more} more, which --all lists")?;
     }
-    if let Some(cache) = &overview.cache {
+    if let Some(cache) = &cluster.cache {
         let nodes = count_phrase(cache.active_nodes, "active node", "active nodes");
         writeln!(out, "cache    {nodes}, with one replica of each key")?;
     } else if cluster.cluster.is_some() {
@@ -169,7 +170,7 @@ fn draw(
     if let Some(text) = teams::describe(&overview.members, cluster.copies as usize, lists_all) {
         writeln!(out, "teams    {}", escaped(&text))?;
     }
-    if let Some(survival) = &overview.survival {
+    if let Some(survival) = &cluster.survival {
         writeln!(out, "survives a node's loss: {}", escaped(&survival.node.text))?;
         if let Some(worker) = &survival.worker {
             writeln!(out, "         a worker's loss: {}", escaped(&worker.text))?;
@@ -178,10 +179,10 @@ fn draw(
             writeln!(out, "         a zone's loss: {}", escaped(&zone.text))?;
         }
     }
-    if let Some(growth) = overview.growth.as_ref().filter(|it| lists_all || it.is_needed) {
+    if let Some(growth) = cluster.growth.as_ref().filter(|it| lists_all || it.is_needed) {
         writeln!(out, "capacity {}", escaped(&growth.text))?;
     }
-    if let Some(locator) = overview.locator.as_ref().filter(|it| lists_all || !it.is_default()) {
+    if let Some(locator) = cluster.locator.as_ref().filter(|it| lists_all || !it.is_default()) {
         let (groups, databases) = (list(&locator.key_groups), list(&locator.single_slot_databases));
         writeln!(out, "keys     --key-groups {groups} --single-slot-databases {databases}")?;
     }
@@ -213,7 +214,11 @@ fn draw_members(
     let mut members = overview.members_with_health().collect();
     let omitted = if lists_all { 0 } else { summary::select(&mut members) };
     for (member, node) in members {
-        table.row(member_table_row(member, node, node.and(overview.held.get(&member.status.name))));
+        table.row(member_table_row(
+            member,
+            node,
+            node.and(overview.cluster.held.get(&member.status.name)),
+        ));
     }
     table.write(out)?;
     if omitted > 0 {
@@ -222,7 +227,7 @@ fn draw_members(
     Ok(())
 }
 
-/// How many nodes run each version, such as "0.4.0 (2), 0.4.1 (1)". A finding names them.
+/// How many nodes run each version, such as "0.7.0 (2), 0.8.0 (1)". A finding names them.
 fn describe_versions(versions: &BTreeMap<String, String>) -> String {
     let mut counts = BTreeMap::<String, usize>::new();
     for version in versions.values() {
@@ -244,7 +249,7 @@ fn draw_databases(overview: &ClusterOverview, out: &mut dyn Write) -> std::io::R
     let nodes = overview.cluster.nodes.iter();
     let mut led: Vec<_> =
         nodes.flat_map(|node| node.databases.iter().map(|led| (led, &node.name))).collect();
-    if led.is_empty() && overview.shared_slot.is_none() {
+    if led.is_empty() && overview.cluster.shared_slot.is_none() {
         return Ok(());
     }
     led.sort_by_key(|(database, _)| database.number);
@@ -253,7 +258,7 @@ fn draw_databases(overview: &ClusterOverview, out: &mut dyn Write) -> std::io::R
         let room = room.map_or_else(|| "no limit".into(), bytes);
         table.row([list(numbers), leader.into(), keys.to_string(), bytes(size), room]);
     };
-    if let (Some(locator), Some(it)) = (&overview.locator, &overview.shared_slot) {
+    if let (Some(locator), Some(it)) = (&overview.cluster.locator, &overview.cluster.shared_slot) {
         add_row(&locator.single_slot_databases, &it.leader, it.keys, it.bytes, it.room_bytes);
     }
     for (it, leader) in led {

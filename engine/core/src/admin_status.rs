@@ -147,16 +147,6 @@ pub fn node_report(
     report
 }
 
-/// As [`node_report`], with the fields of release 0.3.0 only.
-pub fn report(
-    shared: &[SharedCounters],
-    elsewhere: bool,
-    progress: &mut Progress,
-    now: Moment,
-) -> Report {
-    node_report(shared, elsewhere, progress, now).base
-}
-
 /// The keys and bytes that these shards lead of the single-slot databases below 16.
 fn shared_slot_size(shared: &[SharedCounters]) -> (u64, u64) {
     let locator = shared.first().and_then(|shard| shard.state.locator.get());

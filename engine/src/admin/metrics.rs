@@ -75,9 +75,9 @@ impl Metrics {
         let is_restricted =
             self.shard_counters.first().is_some_and(|it| it.users().restricts_clients());
         if is_restricted && !has_token {
-            reply.base.hot_keys.clear();
+            reply.hot_keys.clear();
             reply.hot_key_texts.clear();
-            reply.base.hot_keys_hidden_because = Some(KEY_NAMES_HIDDEN_MESSAGE.into());
+            reply.hot_keys_hidden_because = Some(KEY_NAMES_HIDDEN_MESSAGE.into());
         }
         reply
     }

@@ -2,7 +2,7 @@
 
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use piccolo_admin_api::changes::DetailedMember;
-use piccolo_admin_api::health::ExtendedClusterReply;
+use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::status::SlotRangeStatus;
 use piccolo_admin_api::summary::Summary;
 use piccolo_admin_api::verdict::Verdict;
@@ -29,7 +29,7 @@ const PAGE_JAVASCRIPT: &str = concat!(
 #[derive(Serialize)]
 pub(super) struct ClusterWithOverview<'a> {
     #[serde(flatten)]
-    cluster: ExtendedClusterReply,
+    cluster: ClusterReply,
     overview: Overview<'a>,
 }
 
@@ -48,7 +48,7 @@ struct Overview<'a> {
 impl<'a> ClusterWithOverview<'a> {
     /// Grades `cluster` as `piccolo status` does.
     pub(super) fn new(
-        cluster: ExtendedClusterReply,
+        cluster: ClusterReply,
         members: Vec<DetailedMember>,
         slots: &'a [SlotRangeStatus],
         events: Vec<Event>,

@@ -4,7 +4,7 @@ use hyper::body::Body;
 use hyper::{Method, Request, StatusCode};
 use piccolo_admin_api::changes::{ALL_MEMBERS_QUERY, DetailedMember};
 use piccolo_admin_api::forecast::Growth;
-use piccolo_admin_api::health::{ExtendedClusterReply, ExtendedMovesReply, MovesReply};
+use piccolo_admin_api::health::{ClusterReply, MovesReply};
 use piccolo_admin_api::identity::IDENTITY_PATH;
 use piccolo_admin_api::leave::{CANCEL_PATH, DEPARTURE_PATH, START_PATH};
 use piccolo_admin_api::recovery::RecoveryReply;
@@ -168,8 +168,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         }
         "/v1/cluster/members" => json(ok, &diagnostics.listed_members(status)),
         "/v1/cluster/moves" => {
-            let moves = MovesReply::of(status);
-            json(ok, &ExtendedMovesReply { moves, missing: diagnostics.missing })
+            json(ok, &MovesReply { missing: Some(diagnostics.missing), ..MovesReply::of(status) })
         }
         "/v1/cluster/recovery" => recovery::preview(view),
         "/v1/cluster/prometheus-sd" => {
@@ -179,8 +178,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/v1/cluster/ring" => {
             let (digest, ranges) = (status.ring_digest.clone(), status.ring.clone());
             let ring_leaders = diagnostics.handovers.ring_leaders(&ranges);
-            let ring = ring::RingReply { digest, ranges };
-            json(ok, &ring::ExtendedRingReply { ring, ring_leaders })
+            json(ok, &ring::RingReply { digest, ranges, ring_leaders })
         }
         "/v1/cluster/ring/locate" => handle_locate_key(
             query,
@@ -215,7 +213,7 @@ fn handle_cluster(
         (query == Some(page::OVERVIEW_QUERY)).then(|| diagnostics.listed_members(status));
     let mut reply = diagnostics.into_cluster_reply(status);
     let is_needed = reply.is_capacity_low();
-    reply.survival = forecast.outlook(&reply.cluster);
+    reply.survival = forecast.outlook(&reply);
     reply.growth = forecast.growth().map(|growth| Growth { is_needed, ..growth });
     reply.hints.extend(metrics.hints());
     let Some(members) = overview_members else { return json(StatusCode::OK, &reply) };
@@ -256,7 +254,7 @@ fn handle_locate_key(
     status: &Status,
     locator: &Locator,
     handovers: &Handovers,
-    cluster: &ExtendedClusterReply,
+    cluster: &ClusterReply,
 ) -> Reply {
     let Some(encoded) = query::parameter_values(query, "key").next() else {
         return problem(StatusCode::BAD_REQUEST, "name the key: /v1/cluster/ring/locate?key=KEY");
@@ -270,17 +268,18 @@ fn handle_locate_key(
     let leading = status.slots.iter().find(|range| (range.first..=range.last).contains(&slot));
     let leader = leading.and_then(|range| range.leader.clone());
     let member = status.members.iter().find(|member| Some(&member.name) == leader.as_ref());
-    let mut reply = ring::ExtendedLocateReply::from(ring::LocateReply {
+    let desired = desired.and_then(|range| range.owners.first().cloned());
+    let mut reply = ring::LocateReply {
         key: String::from_utf8_lossy(&key).into_owned(),
         slot,
-        desired: desired.and_then(|range| range.owners.first().cloned()),
+        home: cluster.home.clone().filter(|it| desired.as_ref() == Some(&it.node)),
+        desired,
         client: member.map(|member| member.client.clone()),
         leader,
-    });
-    reply.handover = handover;
-    reply.warning = reply.location.warning(cluster, &status.members);
-    reply.home =
-        cluster.home.clone().filter(|it| reply.location.desired.as_ref() == Some(&it.node));
+        handover,
+        warning: None,
+    };
+    reply.warning = reply.find_warning(cluster, &status.members);
     json(StatusCode::OK, &reply)
 }
 

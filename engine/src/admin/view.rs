@@ -10,7 +10,7 @@ use piccolo_admin_api::changes::{Changes, DetailedMember, MemberDetails};
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::Difference;
 use piccolo_admin_api::forecast::Growth;
-use piccolo_admin_api::health::{ExtendedClusterReply, HeldReplicas, MissingReplicas};
+use piccolo_admin_api::health::{ClusterReply, HeldReplicas, MissingReplicas};
 use piccolo_admin_api::leaders::Home;
 use piccolo_admin_api::locator::{LocatorStatus, SharedSlot};
 use piccolo_admin_api::recovery::RecoveryReply;
@@ -101,7 +101,7 @@ impl Diagnostics {
         self,
         status: &Status,
         growth: Option<Growth>,
-    ) -> (Verdict, ExtendedClusterReply) {
+    ) -> (Verdict, ClusterReply) {
         let members = self.listed_members(status);
         let mut reply = self.into_cluster_reply(status);
         reply.growth = growth;
@@ -109,25 +109,34 @@ impl Diagnostics {
     }
 
     /// The reply of `GET /v1/cluster`, without forecasts and load hints, which no verdict needs.
-    pub(super) fn into_cluster_reply(self, status: &Status) -> ExtendedClusterReply {
+    pub(super) fn into_cluster_reply(self, status: &Status) -> ClusterReply {
         let listed = self.listed_members(status);
-        let mut reply = ExtendedClusterReply::of(status, self.security_warnings);
-        for (state, count) in &mut reply.cluster.members {
+        let mut reply = ClusterReply::of(status);
+        for (state, count) in &mut reply.members {
             *count = listed.iter().filter(|it| it.status.state.as_str() == state).count() as u32;
         }
-        (reply.service, reply.shared_slot) = (self.service, self.shared_slot);
-        reply.locator = self.locator.as_ref().map(LocatorStatus::of);
-        reply.wrong_clocks = self.wrong_clocks;
-        (reply.differences, reply.versions) = (self.differences, self.versions);
-        reply.shortage = self.shortage;
-        (reply.slow_disks, reply.slow_nodes) =
+        let (slow_disks, slow_nodes) =
             self.slow_nodes.into_iter().partition(|node| node.cause == SlowCause::Disk);
-        reply.handovers = self.handovers.iter().cloned().collect();
-        reply.hints.extend(self.local_reads_obstacle);
-        (reply.home, reply.held) = (self.home, self.held);
-        reply.refused_nodes = self.refused_nodes;
-        (reply.cache, reply.changes) = (self.cache, self.changes);
-        reply
+        ClusterReply {
+            service: self.service,
+            shared_slot: self.shared_slot,
+            refused_nodes: self.refused_nodes,
+            security_warnings: self.security_warnings,
+            wrong_clocks: self.wrong_clocks,
+            differences: self.differences,
+            versions: self.versions,
+            shortage: self.shortage,
+            slow_nodes,
+            slow_disks,
+            handovers: self.handovers.iter().cloned().collect(),
+            home: self.home,
+            locator: self.locator.as_ref().map(LocatorStatus::of),
+            hints: self.local_reads_obstacle.into_iter().collect(),
+            held: self.held,
+            cache: self.cache,
+            changes: self.changes,
+            ..reply
+        }
     }
 }
 

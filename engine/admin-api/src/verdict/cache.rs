@@ -6,7 +6,6 @@ use super::members::phrase;
 use super::{Finding, Grade, Situation, format_piccolo_remove_commands, unresponsive_member_names};
 use crate::cache::CacheStatus;
 use crate::health::ClusterReply;
-use crate::service::ServiceStatus;
 use crate::status::{MemberState, MemberStatus};
 
 /// With fewer nodes, the survivors of a failure are no majority.
@@ -17,9 +16,8 @@ pub(super) fn outage_finding(
     cache: &CacheStatus,
     cluster: &ClusterReply,
     members: &[MemberStatus],
-    service: &ServiceStatus,
 ) -> Option<Finding> {
-    let (slots, absent) = (cluster.slots_unreadable(service), unresponsive_member_names(members));
+    let (slots, absent) = (cluster.slots_unreadable(), unresponsive_member_names(members));
     let has_other_fault =
         !cluster.links_down.is_empty() || cluster.nodes.iter().any(|it| it.stalled);
     if slots == 0 || absent.is_empty() && has_other_fault {
@@ -39,7 +37,7 @@ impl Situation<'_> {
     /// cache lacks.
     pub(super) fn cache_findings(&self, cache: &CacheStatus) -> Vec<Finding> {
         let mut findings = Vec::new();
-        if self.cluster.slots_unreadable(self.service) == 0 {
+        if self.cluster.slots_unreadable() == 0 {
             let advice = awaited_advice(cache).filter(|_| !self.changes.is_starting);
             let texts = advice.map_or_else(|| self.describe_absent_cache_nodes(), |it| vec![it]);
             findings.extend(texts.into_iter().map(|text| Grade::Degraded.finding(text)));

@@ -21,7 +21,7 @@ impl Situation<'_> {
 
     /// The finding for slots that are not served at the moment, which is no outage yet.
     pub(super) fn failover_finding(&self) -> Finding {
-        let (name, slots) = (&self.cluster.seen_by, self.cluster.slots_unreadable(self.service));
+        let (name, slots) = (&self.cluster.seen_by, self.cluster.slots_unreadable());
         Grade::Degraded.finding(if self.cluster.cluster.is_none() || self.changes.is_starting {
             format!("{name} is starting, and does not serve every slot yet")
         } else {
@@ -41,7 +41,7 @@ impl Situation<'_> {
             // The finding of the outage names the dead members, with different advice.
             vec![suspects.map(|it| format!("{it}: failure detection takes up to about 25 s"))]
         } else {
-            let is_served = self.cluster.slots_unreadable(self.service) == 0;
+            let is_served = self.cluster.slots_unreadable() == 0;
             let suspects = suspects.filter(|_| is_served);
             let dead = self.names(|it| it.status.state == Dead && it.details.in_grace_period);
             vec![

@@ -7,7 +7,7 @@ use super::{
     unresponsive_member_names, unserved_slot_count,
 };
 use crate::health::ClusterReply;
-use crate::service::{ServiceStatus, Unavailable};
+use crate::service::Unavailable;
 use crate::status::{BootstrapStatus, MemberState, MemberStatus};
 
 /// The `Down` finding, with cause and advice, if slots are not served, all nodes replay their WAL,
@@ -15,7 +15,6 @@ use crate::status::{BootstrapStatus, MemberState, MemberStatus};
 pub(super) fn outage_finding(
     cluster: &ClusterReply,
     members: &[MemberStatus],
-    service: &ServiceStatus,
     has_lasted: bool,
 ) -> Option<Finding> {
     let lost = cluster.slots_without_majority;
@@ -42,11 +41,11 @@ pub(super) fn outage_finding(
         let (slots, outage_advice) =
             (format_n_slots_have(unserved_slots), outage_advice(cluster, members, has_lasted));
         format!("{slots} no leader, and commands for their keys wait: {outage_advice}")
-    } else if service.slots_unreadable > 0 {
-        let slots = count_phrase(service.slots_unreadable as usize, "slot", "slots");
+    } else if cluster.service.slots_unreadable > 0 {
+        let slots = count_phrase(cluster.service.slots_unreadable as usize, "slot", "slots");
         format!("reads and writes of {slots} fail: {}", fault_advice(cluster))
-    } else if service.are_users_unconfirmed {
-        let advice = advice_for_users(&service.users_await);
+    } else if cluster.service.are_users_unconfirmed {
+        let advice = advice_for_users(&cluster.service.users_await);
         format!("commands fail, because {}{advice}", Unavailable::Users.as_str())
     } else {
         return None;

@@ -31,7 +31,7 @@ fn member(name: &str, state: MemberState) -> MemberStatus {
 /// still listed as led by it.
 fn view() -> RingView {
     let ranges = vec![range(0, 4095, "anna"), range(4096, 9215, "ben"), range(9216, 16383, "cleo")];
-    let ring = RingReply { digest: "d".into(), ranges };
+    let ring = RingReply { digest: "d".into(), ranges, ring_leaders: Vec::new() };
     let slots = vec![
         led(0, 4095, Some("anna")),
         led(4096, 5119, Some("anna")),

@@ -23,7 +23,7 @@ pub(super) fn fetch(flags: &QueryFlags) -> Result<ClusterActivity, CliError> {
     let mut attempts = 1;
     loop {
         match http::fetch::<ClusterActivity>(&flags.admin, "/v1/cluster/activity") {
-            Ok(reply) if !reply.base.missing.is_empty() && attempts < ATTEMPTS_MAX => {
+            Ok(reply) if !reply.missing.is_empty() && attempts < ATTEMPTS_MAX => {
                 pause(RETRY_DELAY);
             }
             reply => return reply,
@@ -33,8 +33,7 @@ pub(super) fn fetch(flags: &QueryFlags) -> Result<ClusterActivity, CliError> {
 }
 
 /// Prints the rates, the hot slots and the hot keys, each followed by an empty line.
-pub(super) fn draw(reply: &ClusterActivity, out: &mut dyn Write) -> io::Result<()> {
-    let activity = &reply.base;
+pub(super) fn draw(activity: &ClusterActivity, out: &mut dyn Write) -> io::Result<()> {
     let ActivityCounts { hits, misses, evictions, errors } = activity.per_second;
     match hits.saturating_add(misses) {
         0 => write!(out, "no reads")?,
@@ -45,7 +44,7 @@ pub(super) fn draw(reply: &ClusterActivity, out: &mut dyn Write) -> io::Result<(
         write!(out, " (no report from {})", activity.missing.join(", "))?;
     }
     writeln!(out, "\n")?;
-    draw_hot_slots(&reply.hot_slots, out)?;
+    draw_hot_slots(&activity.hot_slots, out)?;
     if let Some(reason) = &activity.hot_keys_hidden_because {
         return writeln!(out, "Hot keys are hidden because {reason}\n");
     }
@@ -54,7 +53,7 @@ pub(super) fn draw(reply: &ClusterActivity, out: &mut dyn Write) -> io::Result<(
     }
     let mut table = Table::new(&["SHARE", "ACCESSES", "NODE", "DB", "HOT KEY"]);
     for (index, hot) in activity.hot_keys.iter().take(HOT_KEYS_SHOWN).enumerate() {
-        let text = reply.hot_key_texts.get(index).unwrap_or(&hot.key);
+        let text = activity.hot_key_texts.get(index).unwrap_or(&hot.key);
         let name = format!("\"{text}\"{}", if hot.truncated { "..." } else { "" });
         let (accesses, database) = (hot.accesses.to_string(), hot.database.to_string());
         table.row([percent(hot.share), accesses, hot.node.clone(), database, name]);

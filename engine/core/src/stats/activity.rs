@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use piccolo_admin_api::Status;
 use piccolo_admin_api::activity::{
-    ActivityCounts, ActivityReply, ClusterActivity, HotKeyStatus, HotSlotStatus, TrafficCounts,
+    ActivityCounts, ClusterActivity, HotKeyStatus, HotSlotStatus, TrafficCounts,
 };
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
@@ -131,11 +131,6 @@ impl ActivityMeter {
     }
 }
 
-/// As [`collect`], with the fields of release 0.3.0 only.
-pub fn of_cluster(status: &Status, shards: &[SharedCounters]) -> ActivityReply {
-    collect(status, shards).base
-}
-
 /// The activity of this node and of those that have reported. Makes the node ask for new reports.
 pub fn collect(status: &Status, shards: &[SharedCounters]) -> ClusterActivity {
     let mut reports = BTreeMap::new();
@@ -168,21 +163,19 @@ pub fn collect(status: &Status, shards: &[SharedCounters]) -> ClusterActivity {
         evictions,
         errors,
     };
-    let mut reply = ClusterActivity::default();
-    reply.hot_key_texts = keys.iter().map(|(_, it)| escape_unprintable(&it.name_prefix)).collect();
-    reply.hot_slots = hottest_slots(&reports, all.load.total);
     let traffic = |[reads, forwarded, bytes]: Traffic| TrafficCounts::new(reads, forwarded, bytes);
     let own = &reports[&status.name];
-    reply.node_per_second = traffic(own.traffic_per_second);
-    reply.node_total = traffic(own.traffic_total);
-    reply.base = ActivityReply {
+    ClusterActivity {
         per_second: named(all.per_second),
         total: named(all.total),
         hot_keys: hot_keys.collect(),
         hot_keys_hidden_because: None,
         missing: running.map(|it| it.name.clone()).filter(|it| !reports.contains_key(it)).collect(),
-    };
-    reply
+        hot_key_texts: keys.iter().map(|(_, it)| escape_unprintable(&it.name_prefix)).collect(),
+        hot_slots: hottest_slots(&reports, all.load.total),
+        node_per_second: traffic(own.traffic_per_second),
+        node_total: traffic(own.traffic_total),
+    }
 }
 
 /// The settings that would speed up the current load. They name no key, so any client may see them.

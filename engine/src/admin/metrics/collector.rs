@@ -7,7 +7,7 @@ use piccolo_admin_api::changes::{DetailedMember, MemberDetails};
 use piccolo_admin_api::clock::WrongClock;
 use piccolo_admin_api::differences::{Difference, VERSION};
 use piccolo_admin_api::forecast::Survival;
-use piccolo_admin_api::health::{ExtendedClusterReply, MovesReply};
+use piccolo_admin_api::health::{ClusterReply, MovesReply};
 use piccolo_admin_api::leaders::{Home, HomeReason};
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_admin_api::verdict::Grade;
@@ -127,12 +127,7 @@ fn add_member_metrics(members: &[DetailedMember], out: &mut Families) {
         .set_by("state", absent.map(|state| count(state, |it| it.replaced)));
 }
 
-fn add_verdict_metrics(
-    status: &Status,
-    grade: Grade,
-    reply: &ExtendedClusterReply,
-    out: &mut Families,
-) {
+fn add_verdict_metrics(status: &Status, grade: Grade, reply: &ClusterReply, out: &mut Families) {
     let help = "The state that piccolo status shows at this node: 0 OK, 1 DEGRADED, 2 DOWN.";
     out.gauge("piccolo_cluster_state", help).set(grade as u64);
     let help = "Slots of the cluster that cannot be read through this node.";

@@ -254,7 +254,7 @@ fn the_keys_of_native_requests_become_hot_and_are_no_labels() {
     test_shard.client_sends(&bytes);
     test_shard.now += 1_000_000;
     test_shard.turn();
-    let hot_keys = activity::of_cluster(&status(), &test_shard.shared).hot_keys;
+    let hot_keys = activity::collect(&status(), &test_shard.shared).hot_keys;
     let names: BTreeSet<_> = hot_keys.iter().map(|hot| hot.key.as_str()).collect();
     assert_eq!(names, ["secret:1", "secret:2"].into());
     assert!(!text(&test_shard.shared).contains("secret"));

@@ -22,7 +22,7 @@ const shareOfReads = (of) => (Number.isNaN(of) ? "no reads" : percent(of / 100))
 
 /** @type {(counts: TrafficCounts) => Pick<Sample, "local" | "egress">} */
 const trafficSeries = (counts) => ({
-  local: counts?.reads ? 100 * Math.max(0, 1 - counts.forwarded_reads / counts.reads) : NaN,
+  local: counts.reads ? 100 * Math.max(0, 1 - counts.forwarded_reads / counts.reads) : NaN,
   egress: counts.cross_zone_sent_bytes,
 });
 

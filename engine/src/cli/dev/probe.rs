@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply};
+use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::ring::RingReply;
 use piccolo_admin_api::status::{MemberStatus, NodeHealth, SlotRangeStatus, Status};
 use piccolo_cli::CliError;
@@ -67,7 +67,7 @@ impl Probe<'_> {
     }
 
     /// The cluster as each of these nodes sees it, if all of them answer.
-    pub(super) fn fetch_views(self, admins: &[SocketAddr]) -> Option<Vec<ExtendedClusterReply>> {
+    pub(super) fn fetch_views(self, admins: &[SocketAddr]) -> Option<Vec<ClusterReply>> {
         admins.iter().map(|admin| self.get(*admin, "/v1/cluster")).collect()
     }
 
@@ -93,15 +93,15 @@ impl Probe<'_> {
 }
 
 /// Whether the nodes with these views together lead every slot with a quorum, and each knows it.
-pub(super) fn are_all_slots_served(views: &[ExtendedClusterReply]) -> bool {
+pub(super) fn are_all_slots_served(views: &[ClusterReply]) -> bool {
     let all = u32::from(Slot::COUNT);
-    let led = |view: &ExtendedClusterReply| {
-        own_health(view).filter(|_| view.cluster.slots_served() == all).map(|own| own.slots_led)
+    let led = |view: &ClusterReply| {
+        own_health(view).filter(|_| view.slots_served() == all).map(|own| own.slots_led)
     };
     views.iter().map(led).sum::<Option<u32>>() == Some(all)
 }
 
 /// What a node says about itself. For some seconds it still repeats a crashed node's last report.
-pub(super) fn own_health(view: &ExtendedClusterReply) -> Option<&NodeHealth> {
-    view.cluster.nodes.iter().find(|node| node.name == view.cluster.seen_by)
+pub(super) fn own_health(view: &ClusterReply) -> Option<&NodeHealth> {
+    view.nodes.iter().find(|node| node.name == view.seen_by)
 }

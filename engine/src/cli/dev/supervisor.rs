@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::Duration;
 
-use piccolo_admin_api::health::ExtendedClusterReply;
+use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::status::{MemberState, MemberStatus, SlotRangeStatus};
 use piccolo_cli::CliError;
 use piccolo_cli::deadline::Deadline;
@@ -403,7 +403,7 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Ends the outage, with a message, once all slots are served; says once if that takes long.
-    fn poll_outage(&mut self, views: Option<&[ExtendedClusterReply]>) {
+    fn poll_outage(&mut self, views: Option<&[ClusterReply]>) {
         let Some(mut outage) = self.outage.take() else { return };
         let admins = self.cluster.admin_addresses();
         if views.is_some_and(are_all_slots_served) {

@@ -157,7 +157,10 @@ fn a_cluster_that_is_well_fits_on_one_screen() {
     let (_, json) = run_status(healthy(), Output::Json, false, true);
     assert!(json.contains(r#""state": "OK""#), "{json}");
     let reply: ClusterReply = serde_json::from_str(&json).unwrap();
-    assert_eq!(reply, ClusterReply::of(&healthy()));
+    assert_eq!(
+        ClusterReply { survival: None, growth: None, ..reply },
+        ClusterReply::of(&healthy())
+    );
 }
 
 #[test]

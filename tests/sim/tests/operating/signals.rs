@@ -223,7 +223,7 @@ fn a_repair_that_does_not_move_is_not_reported_as_progress() {
     world.run(75 * SECOND);
     let (_, text) = status_at(&mut world, 0);
     assert!(text.contains("repair makes no progress; check the disk of node-2"), "{text}");
-    assert_eq!(world.instance(0).cluster_reply().cluster.moves.total.seconds_left, None);
+    assert_eq!(world.instance(0).cluster_reply().moves.total.seconds_left, None);
     assert_counts_agree(&mut world, 0);
     world.drive(2).disk.leave_free(None);
     world.run_until("the repair continues", 30 * SECOND, |world| {

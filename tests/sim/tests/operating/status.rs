@@ -179,7 +179,7 @@ fn an_outage_is_down_within_five_seconds_and_recovery_is_named_only_for_dead_mem
             world.run(SECOND / 10);
             let grade;
             (grade, text) = status_at(&mut world, 0);
-            let has_dead_member = world.instance(0).cluster_reply().cluster.members["dead"] > 0;
+            let has_dead_member = world.instance(0).cluster_reply().members["dead"] > 0;
             assert!(grade == Grade::Down, "{text}");
             assert!(has_dead_member || !text.contains("piccolo recover"), "{text}");
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use piccolo_admin_api::health::ExtendedClusterReply;
+use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::leaders::{Handover, HandoverReason};
 use piccolo_admin_api::status::{MemberState, MemberStatus, RangeStatus};
 
@@ -43,11 +43,7 @@ impl Supervisor<'_> {
     }
 
     /// Prints the news. `views` are the replies of the reachable nodes, if all of them answer.
-    pub(super) fn narrate(
-        &mut self,
-        members: &[MemberStatus],
-        views: Option<&[ExtendedClusterReply]>,
-    ) {
+    pub(super) fn narrate(&mut self, members: &[MemberStatus], views: Option<&[ClusterReply]>) {
         // `piccolo leave --cancel` makes a leaving member alive again.
         for member in members.iter().filter(|member| member.state == MemberState::Alive) {
             if self.narrator.last_state(&member.name) == Some(MemberState::Leaving) {
@@ -101,11 +97,7 @@ impl Supervisor<'_> {
         }
     }
 
-    fn observation(
-        &self,
-        members: &[MemberStatus],
-        views: Option<&[ExtendedClusterReply]>,
-    ) -> Observation {
+    fn observation(&self, members: &[MemberStatus], views: Option<&[ClusterReply]>) -> Observation {
         let members = members.iter().map(|member| (member.name.clone(), member.state)).collect();
         let nodes = || views.into_iter().flatten().filter_map(own_health);
         let slots_left = nodes().map(|node| node.moves.slots_left).sum();
@@ -122,7 +114,7 @@ impl Supervisor<'_> {
     fn unsettled_because(
         &self,
         members: &BTreeMap<String, MemberState>,
-        views: &[ExtendedClusterReply],
+        views: &[ClusterReply],
         slots_left: u32,
         slots_led: &BTreeMap<String, u32>,
     ) -> Option<String> {
@@ -145,7 +137,7 @@ impl Supervisor<'_> {
                 return Some(format!("{} is starting, stopping or suspected", node.name()));
             }
         }
-        let links_down = || views.iter().flat_map(|view| &view.cluster.links_down);
+        let links_down = || views.iter().flat_map(|view| &view.links_down);
         let is_in_use = |index: usize| cluster.is_reachable(&nodes[index]);
         let cut_links = || cluster.cuts.links().filter(|&(a, b)| is_in_use(a) && is_in_use(b));
         if cut_links().any(|(one, other)| {
@@ -158,8 +150,7 @@ impl Supervisor<'_> {
         let alive = members.values().filter(|state| **state == MemberState::Alive).count();
         let is_complete = cluster.cuts.links().next().is_none()
             && members.values().all(|it| matches!(it, MemberState::Alive | MemberState::Left));
-        let is_short = |view: &ExtendedClusterReply| {
-            let view = &view.cluster;
+        let is_short = |view: &ClusterReply| {
             !view.ready || alive >= view.copies as usize && view.slots_short_of_copies > 0
         };
         if is_complete && views.iter().any(is_short) {
