@@ -36,7 +36,7 @@ pub(crate) use listener::start_with_tls;
 pub use listener::{AdminHandle, AdminSocket, start, start_with};
 pub use metrics::Metrics;
 pub use piccolo_admin_api::{Status, Token};
-pub use requests::{AdminRequest, Requests};
+pub use requests::{Request, Requests};
 pub use timeouts::Limits;
 pub(crate) use view::Diagnostics;
 pub use view::View;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::forecast::Forecast;
 use super::reply::{Reply, accept, json, problem};
-use super::requests::{AdminRequest, Request, Requests};
+use super::requests::{Request, Requests};
 use super::view::Diagnostics;
 
 /// Why a leave is refused on a node that has not joined a cluster.
@@ -61,7 +61,7 @@ pub(super) fn start(
     match checked {
         Ok(reply) if has(query, URGENT_QUERY) => accept(requests, Request::LeaveUrgently, &reply),
         Ok(reply) if status.leaving => json(StatusCode::ACCEPTED, &reply),
-        Ok(reply) => accept(requests, AdminRequest::Leave, &reply),
+        Ok(reply) => accept(requests, Request::Leave, &reply),
         Err(reason) => problem(StatusCode::CONFLICT, &reason),
     }
 }

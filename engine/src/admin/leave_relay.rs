@@ -188,7 +188,7 @@ impl NamedLeave<'_> {
             }
             let message = LeaveMessage::Request(request.clone());
             // A full queue counts as a lost datagram.
-            drop(self.requests.submit(requests::Request::SendLeaveMessage(to, message)));
+            drop(self.requests.push(requests::Request::SendLeaveMessage(to, message)));
             let Ok(answer) = timeout(RESEND_INTERVAL, next_answer(&mut answers, to, number)).await
             else {
                 continue;

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::reply::{Reply, accept, json, problem};
-use super::requests::{AdminRequest, Requests};
+use super::requests::{Request, Requests};
 use super::view::View;
 
 /// Replies with the effect of removing the dead members.
@@ -42,5 +42,5 @@ pub(super) fn recover(query: Option<&str>, status: &Status, requests: &Requests)
         return problem(StatusCode::BAD_REQUEST, detail);
     }
     let reply = json!({ "recovering": names });
-    accept(requests, AdminRequest::Recover(names), &reply)
+    accept(requests, Request::Recover(names), &reply)
 }

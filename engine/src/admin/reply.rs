@@ -45,12 +45,8 @@ pub fn method_not_allowed(allow: &'static str) -> Reply {
 }
 
 /// Queues `request` for the reactor, and answers 202 with `body`, or 503 if the queue is full.
-pub(super) fn accept(
-    requests: &Requests,
-    request: impl Into<Request>,
-    body: &impl Serialize,
-) -> Reply {
-    match requests.submit(request.into()) {
+pub(super) fn accept(requests: &Requests, request: Request, body: &impl Serialize) -> Reply {
+    match requests.push(request) {
         Ok(()) => json(StatusCode::ACCEPTED, body),
         Err(_) => problem(StatusCode::SERVICE_UNAVAILABLE, "the node is busy: retry later"),
     }

@@ -16,10 +16,15 @@ pub const REQUESTS_MAX: usize = 16;
 const LEAVE_ANSWERS_MAX: usize = 64;
 
 /// An operation that only the reactor can perform.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AdminRequest {
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Request {
     /// Decommission: migrate every slot away, notify the other members, and exit.
     Leave,
+    /// As `Leave`, with migrations that do not yield to clients.
+    LeaveUrgently,
+    CancelLeave,
+    /// Pass a message about its leave on to another member.
+    SendLeaveMessage(NodeId, LeaveMessage),
     /// Transfer leadership of all slots and exit, as on SIGTERM: this node will be restarted.
     Stop,
     /// Permanently remove the dead member of this name.
@@ -29,21 +34,6 @@ pub enum AdminRequest {
     /// Pause (`true`) or resume rebalancing in the whole cluster. Migrations that protect keys from
     /// loss are never paused.
     PauseMoves(bool),
-}
-
-/// A queued request. [`AdminRequest`] is released, and cannot get a variant.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Request {
-    Admin(AdminRequest),
-    LeaveUrgently,
-    CancelLeave,
-    SendLeaveMessage(NodeId, LeaveMessage),
-}
-
-impl From<AdminRequest> for Request {
-    fn from(request: AdminRequest) -> Self {
-        Self::Admin(request)
-    }
 }
 
 /// The bounded queue from the admin server to the reactor. Each push wakes the reactor.
@@ -67,22 +57,13 @@ impl Requests {
         }
     }
 
-    /// Adds a request and wakes the reactor.
-    ///
-    /// # Errors
-    ///
-    /// Returns the request if [`REQUESTS_MAX`] are queued already.
-    pub fn push(&self, request: AdminRequest) -> Result<(), AdminRequest> {
-        self.submit(Request::Admin(request.clone())).map_err(|_| request)
+    /// Adds a request and wakes the reactor. Returns it if [`REQUESTS_MAX`] are queued already.
+    pub(crate) fn push(&self, request: Request) -> Result<(), Request> {
+        self.queue.push(request).inspect(|()| (self.wake)())
     }
 
     pub(super) fn wake_reactor(&self) {
         (self.wake)();
-    }
-
-    /// As [`Self::push`], for any request.
-    pub(crate) fn submit(&self, request: Request) -> Result<(), Request> {
-        self.queue.push(request).inspect(|()| (self.wake)())
     }
 
     pub(super) fn subscribe_to_leave_answers(&self) -> broadcast::Receiver<(NodeId, LeaveAnswer)> {
@@ -103,16 +84,7 @@ impl Requests {
         self.is_stopping.load(SeqCst)
     }
 
-    /// Takes the oldest queued [`AdminRequest`], and discards other requests before it.
-    pub fn pop(&self) -> Option<AdminRequest> {
-        loop {
-            if let Request::Admin(request) = self.next_request()? {
-                return Some(request);
-            }
-        }
-    }
-
-    pub(crate) fn next_request(&self) -> Option<Request> {
+    pub(crate) fn pop(&self) -> Option<Request> {
         self.queue.pop()
     }
 }

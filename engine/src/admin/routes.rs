@@ -20,7 +20,7 @@ use serde_json::json;
 use super::forecast::Forecast;
 use super::metrics::Metrics;
 use super::reply::{Reply, accept, json, method_not_allowed, problem};
-use super::requests::{AdminRequest, Requests};
+use super::requests::{self, Requests};
 use super::settings::{self, SET_PATH, UNSET_PATH};
 use super::tls::OverTls;
 use super::view::{Diagnostics, View};
@@ -289,7 +289,7 @@ fn handle_pause_rebalancing(paused: bool, status: &Status, requests: &Requests) 
         let detail = "this node is in no cluster yet: send the request to a cluster member";
         return problem(StatusCode::CONFLICT, detail);
     }
-    accept(requests, AdminRequest::PauseMoves(paused), &json!({ "paused": paused }))
+    accept(requests, requests::Request::PauseMoves(paused), &json!({ "paused": paused }))
 }
 
 /// Why a dead member is not removed by a node that sees no majority of the members.
@@ -345,7 +345,9 @@ fn handle_remove_member(
     };
     match refusal {
         Some(why) => problem(StatusCode::CONFLICT, &format!("{name} {why}")),
-        None => accept(requests, AdminRequest::Remove(name.clone()), &json!({ "removing": name })),
+        None => {
+            accept(requests, requests::Request::Remove(name.clone()), &json!({ "removing": name }))
+        }
     }
 }
 

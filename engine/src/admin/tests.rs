@@ -265,7 +265,7 @@ fn leaving_is_handed_to_the_reactor_once() {
     let admin = Admin::start(Limits::default());
     assert_eq!(admin.request("POST", "/v1/node/leave").status, 202);
     assert_eq!(admin.woken.load(Ordering::SeqCst), 1);
-    assert_eq!(admin.requests.pop(), Some(AdminRequest::Leave));
+    assert_eq!(admin.requests.pop(), Some(Request::Leave));
     assert_eq!(admin.requests.pop(), None);
     admin.view.publish(Status { leaving: true, ..status() });
     assert_eq!(admin.request("POST", "/v1/node/leave").status, 202);
@@ -315,9 +315,9 @@ fn migrations_are_shown_and_pause_and_resume_reach_the_reactor() {
         (&7.into(), &5.into())
     );
     assert_eq!(admin.request("POST", "/v1/cluster/moves/pause").status, 202);
-    assert_eq!(admin.requests.pop(), Some(AdminRequest::PauseMoves(true)));
+    assert_eq!(admin.requests.pop(), Some(Request::PauseMoves(true)));
     assert_eq!(admin.request("POST", "/v1/cluster/moves/resume").status, 202);
-    assert_eq!(admin.requests.pop(), Some(AdminRequest::PauseMoves(false)));
+    assert_eq!(admin.requests.pop(), Some(Request::PauseMoves(false)));
     admin.view.publish(Status { cluster: None, ..status() });
     assert_eq!(admin.request("POST", "/v1/cluster/moves/pause").status, 409);
 }
@@ -341,7 +341,7 @@ fn recovery_removes_only_named_dead_members() {
     }
     assert_eq!(admin.request("POST", "/v1/cluster/recover?dead=ben&dead=a%2Fb").status, 202);
     let removed = vec!["ben".into(), "a/b".into()];
-    assert_eq!(admin.requests.pop(), Some(AdminRequest::Recover(removed)));
+    assert_eq!(admin.requests.pop(), Some(Request::Recover(removed)));
 }
 
 #[test]
@@ -370,7 +370,7 @@ fn only_the_dead_are_removed() {
         assert!(text.contains(why) && text.contains("up to about 25 s"), "{text}");
     }
     assert_eq!(admin.request("DELETE", "/v1/cluster/members/a%2Fb").status, 202);
-    assert_eq!(admin.requests.pop(), Some(AdminRequest::Remove("a/b".into())));
+    assert_eq!(admin.requests.pop(), Some(Request::Remove("a/b".into())));
     let members = vec![member("ben", MemberState::Dead)];
     admin.view.publish(Status { members, majority: false, ..status() });
     let refused = admin.request("DELETE", "/v1/cluster/members/ben");
@@ -378,7 +378,7 @@ fn only_the_dead_are_removed() {
     assert!(String::from_utf8_lossy(&refused.body).contains("partitioned"), "says why");
     assert_eq!(admin.requests.pop(), None);
     assert_eq!(admin.request("DELETE", "/v1/cluster/members/ben?force=true").status, 202);
-    assert_eq!(admin.requests.pop(), Some(AdminRequest::Remove("ben".into())));
+    assert_eq!(admin.requests.pop(), Some(Request::Remove("ben".into())));
 }
 
 #[test]
@@ -399,10 +399,10 @@ fn a_leave_cannot_be_canceled_after_a_stop() {
     let admin = Admin::start(Limits::default());
     admin.view.publish(Status { leaving: true, ..status() });
     assert_eq!(admin.request("POST", "/v1/node/leave/cancel").status, 202);
-    assert_eq!(admin.requests.next_request(), Some(requests::Request::CancelLeave));
+    assert_eq!(admin.requests.pop(), Some(requests::Request::CancelLeave));
     admin.requests.on_stop();
     assert_eq!(admin.request("POST", "/v1/node/leave/cancel").status, 409);
-    assert_eq!(admin.requests.next_request(), None);
+    assert_eq!(admin.requests.pop(), None);
 }
 
 #[test]
@@ -416,7 +416,7 @@ fn a_stopped_member_is_removed_at_once_unless_slots_need_it() {
         admin.view.publish(Status { members, slots, majority, ..status() });
         assert_eq!(admin.request("DELETE", "/v1/cluster/members/ben").status, answer);
     }
-    assert_eq!(admin.requests.pop(), Some(AdminRequest::Remove("ben".into())));
+    assert_eq!(admin.requests.pop(), Some(Request::Remove("ben".into())));
 }
 
 #[test]

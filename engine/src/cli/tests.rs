@@ -20,7 +20,7 @@ use piccolo_cli::{CliError, Output, QueryFlags, locate, members, remove, ring};
 use piccolo_core::shard::SharedCounters;
 
 use super::CommandLine;
-use crate::admin::{AdminHandle, AdminRequest, Metrics, Requests, Status, View, start};
+use crate::admin::{AdminHandle, Metrics, Request, Requests, Status, View, start};
 use clap::CommandFactory;
 
 const SHORT: Duration = Duration::from_millis(50);
@@ -134,7 +134,7 @@ fn of_several_nodes_one_that_answers_is_asked_but_none_is_picked_to_leave() {
     let flags = LeaveFlags { ask: after_closed_address(&address), wait: 0, yes: false };
     assert_eq!(piccolo_cli::leave::run(&flags, &mut Vec::new()).unwrap_err().exit_code(), 2);
     http::post(&flags.ask.admin, "/v1/cluster/moves/pause", http::REQUEST_TIMEOUT).unwrap();
-    assert_eq!([requests.pop(), requests.pop()], [Some(AdminRequest::PauseMoves(true)), None]);
+    assert_eq!([requests.pop(), requests.pop()], [Some(Request::PauseMoves(true)), None]);
     let error =
         members::run(&after_closed_address(&closed_address()), &mut Vec::new()).unwrap_err();
     assert_eq!(error.to_string().matches("connection refused").count(), 2, "{error}");
@@ -253,7 +253,7 @@ fn removing_is_watched_until_the_node_says_so() {
     // No reactor handles the request here.
     let error = remove("ben", Output::Table).unwrap_err().to_string();
     assert_eq!(error, "ben is still not removed after 5 seconds: see the node's log");
-    assert_eq!(requests.pop(), Some(AdminRequest::Remove("ben".into())));
+    assert_eq!(requests.pop(), Some(Request::Remove("ben".into())));
 }
 
 /// The member that was to be removed responds after all, or a new instance of it joins.

@@ -19,8 +19,7 @@ use piccolo_schema::time::Moment;
 use tokio::runtime::Runtime;
 
 use super::clock::Clock;
-use crate::admin::requests::Request;
-use crate::admin::{AdminRequest, Requests, Status, View};
+use crate::admin::{Request, Requests, Status, View};
 use policy::{Identity, Intent, PodState, Pods, Step, Termination};
 use startup::LateSettings;
 
@@ -218,9 +217,9 @@ impl Driver {
             self.warn(&text);
         }
         match step {
-            Step::Leave if !status.leaving => self.request(AdminRequest::Leave),
-            Step::CancelLeave => drop(self.requests.submit(Request::CancelLeave)),
-            _ if termination.is_stop_due(now) => self.request(AdminRequest::Stop),
+            Step::Leave if !status.leaving => self.request(Request::Leave),
+            Step::CancelLeave => self.request(Request::CancelLeave),
+            _ if termination.is_stop_due(now) => self.request(Request::Stop),
             _ => {}
         }
     }
@@ -243,7 +242,7 @@ impl Driver {
         // The status is read again, since the API may have taken seconds.
         if policy::may_remove_absent_members(&self.status(), may_be_running) {
             tracing::info!("removing the members that were scaled away while down: {list}");
-            self.request(AdminRequest::Recover(names));
+            self.request(Request::Recover(names));
         } else if !self.view.diagnostics().service.is_electing {
             self.warn(&format!(
                 "slots may need members that were scaled away while down ({list}): if this lasts, \
@@ -259,7 +258,7 @@ impl Driver {
     }
 
     /// If the queue is full, the next round repeats the request.
-    fn request(&self, request: AdminRequest) {
+    fn request(&self, request: Request) {
         drop(self.requests.push(request));
     }
 

@@ -36,8 +36,7 @@ use super::redis_directory::DumpLoad;
 use super::signals::{Signals, StopSignal};
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
-use crate::admin::requests::Request;
-use crate::admin::{AdminRequest, Requests, View};
+use crate::admin::{Request, Requests, View};
 use crate::config::Config;
 use crate::exposure::Exposure;
 use crate::tls::NodeTls;
@@ -402,28 +401,26 @@ impl Reactor {
         if let Some(pod) = &self.pod {
             pod.update(&mut self.node);
         }
-        while let Some(request) = self.admin_requests.next_request() {
-            match request {
-                Request::Admin(request) => self.on_admin_request(now, request),
-                Request::LeaveUrgently => self.leave_urgently(now),
-                Request::CancelLeave => self.node.cancel_leave(now),
-                Request::SendLeaveMessage(to, message) => self.send_leave_message(now, to, message),
-            }
+        while let Some(request) = self.admin_requests.pop() {
+            self.on_admin_request(now, request);
         }
     }
 
-    fn on_admin_request(&mut self, now: Moment, request: AdminRequest) {
+    fn on_admin_request(&mut self, now: Moment, request: Request) {
         match request {
-            AdminRequest::Leave => self.leave(now),
-            AdminRequest::Stop if self.shutdown.is_requested() => {}
-            AdminRequest::Stop => self.stop(now),
-            AdminRequest::Remove(name) => self.remove_dead_member(now, &name),
-            AdminRequest::Recover(names) => {
+            Request::Leave => self.leave(now),
+            Request::LeaveUrgently => self.leave_urgently(now),
+            Request::CancelLeave => self.node.cancel_leave(now),
+            Request::SendLeaveMessage(to, message) => self.send_leave_message(now, to, message),
+            Request::Stop if self.shutdown.is_requested() => {}
+            Request::Stop => self.stop(now),
+            Request::Remove(name) => self.remove_dead_member(now, &name),
+            Request::Recover(names) => {
                 for name in names {
                     self.remove_dead_member(now, &name);
                 }
             }
-            AdminRequest::PauseMoves(paused) => self.node.pause_rebalancing(paused),
+            Request::PauseMoves(paused) => self.node.pause_rebalancing(paused),
         }
     }
 

@@ -27,7 +27,7 @@ use super::clock::Clock;
 use super::handoff::{ReactorToShardMessage, ShardQueues};
 use super::listeners::ConnectionKind;
 use super::shards::ThreadShardHandle;
-use crate::admin::AdminRequest;
+use crate::admin::Request;
 use crate::tls::NodeTls;
 use connections::{Connections, MovedSocket};
 use long_script::LongScripts;
@@ -293,7 +293,7 @@ impl Worker {
                 Action::Close(connection_id) => self.connections.abandon(connection_id),
                 Action::Stop => {
                     tracing::info!("a client sent SHUTDOWN");
-                    if self.queues.admin_requests.push(AdminRequest::Stop).is_err() {
+                    if self.queues.admin_requests.push(Request::Stop).is_err() {
                         tracing::debug!("dropped a SHUTDOWN: the reactor's request queue is full");
                     }
                 }

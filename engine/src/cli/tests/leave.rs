@@ -5,7 +5,7 @@ use piccolo_cli::leave::{LeaveFlags, LeaveModeFlags, run};
 use piccolo_cli::{Output, http};
 
 use super::{HANG_GUARD, changing_node, node, query_flags, status};
-use crate::admin::AdminRequest;
+use crate::admin::Request;
 use crate::admin::forecast::tests::cluster;
 use crate::cli::CommandLine;
 
@@ -100,7 +100,7 @@ fn a_leave_without_room_starts_only_if_it_is_forced_and_no_dry_run() {
     assert_eq!(status("GET", "/v1/cluster/forecast?leave=%f"), 400);
     assert_eq!(requests.pop(), None);
     assert!(leave(&format!("{address} --force --wait=0")).unwrap_err().contains("continues"));
-    assert_eq!(requests.pop(), Some(AdminRequest::Leave));
+    assert_eq!(requests.pop(), Some(Request::Leave));
 }
 
 #[test]
@@ -108,14 +108,14 @@ fn several_nodes_are_checked_together_before_any_leaves() {
     for (percent, other_cluster, expected, request) in [
         (100, "c1", "with 2 nodes fewer", None),
         (10, "c2", "n0 and n1 are not in the same cluster", None),
-        (10, "c1", "failed at 2 of 2 nodes: n0 still has", Some(AdminRequest::Leave)),
+        (10, "c1", "failed at 2 of 2 nodes: n0 still has", Some(Request::Leave)),
     ] {
         let status = cluster("-----", percent);
         let (name, id, cluster) = ("n1".into(), "1".into(), Some(other_cluster.into()));
         let [first, second] = [status.clone(), Status { name, id, cluster, ..status }].map(node);
         let error = leave(&format!("{0} {1} {0} --wait=0", first.0, second.0)).unwrap_err();
         assert!(error.starts_with(expected), "{error}");
-        assert_eq!([first.2.pop(), second.2.pop()], [request.clone(), request]);
+        assert_eq!([&first.2.pop(), &second.2.pop()], [&request; 2]);
     }
 }
 
@@ -128,7 +128,7 @@ fn canceling_a_leave_ends_the_command_that_waits_for_it() {
             std::thread::yield_now();
         }
         let canceling = scope.spawn(|| leave(&format!("--cancel --admin {address}")));
-        while requests.next_request() != Some(crate::admin::requests::Request::CancelLeave) {
+        while requests.pop() != Some(Request::CancelLeave) {
             std::thread::yield_now();
         }
         view.publish(status());

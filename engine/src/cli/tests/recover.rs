@@ -5,7 +5,7 @@ use piccolo_cli::recover::{RecoverFlags, recover};
 use piccolo_cli::{CliError, Output};
 
 use super::{changing_node, node, query_flags, status};
-use crate::admin::{AdminRequest, Status};
+use crate::admin::{Request, Status};
 
 /// Ben is dead, which cost 16000 slots their quorum and 84 slots their only replica.
 fn lost() -> Status {
@@ -120,7 +120,7 @@ fn the_dead_are_removed_together_and_slots_are_waited_for() {
     let mut out = Vec::new();
     recover(&flags(&address, true), None, &mut out).unwrap();
     assert!(String::from_utf8(out).unwrap().ends_with("will be lost.\nall slots are served\n"));
-    assert_eq!(reactor.join().unwrap(), AdminRequest::Recover(vec!["ben".into()]));
+    assert_eq!(reactor.join().unwrap(), Request::Recover(vec!["ben".into()]));
 }
 
 #[test]
