@@ -38,7 +38,6 @@ mod wal_thread;
 mod worker;
 
 pub(crate) use error::NodeError;
-pub use error::ServeError;
 pub(crate) use fs_directory::FsDirectory;
 
 use std::net::TcpListener;
@@ -97,7 +96,7 @@ pub(crate) fn run_node_reporting(
 ) -> Result<(), NodeError> {
     abort_on_panic();
     let bind = |config: &ServeConfig| {
-        Sockets::bind(config).map_err(|error| NodeError::from_bind_error(error, config))
+        Sockets::bind(config).map_err(|it| it.with_standalone_advice(config))
     };
     // A second redis-server must report the port at once, and not wait for the first's directory.
     let bound = config.redis_files.is_some().then(|| bind(&config)).transpose()?;
@@ -205,8 +204,8 @@ impl Startup {
         if let Some(name) = &given.cluster_name {
             shard_counters[0].users().set_cluster_name(name);
         }
-        let poll = mio::Poll::new().map_err(ServeError::System)?;
-        let waker = ThreadWaker::new(poll.registry()).map_err(ServeError::System)?;
+        let poll = mio::Poll::new().map_err(NodeError::System)?;
+        let waker = ThreadWaker::new(poll.registry()).map_err(NodeError::System)?;
         Ok(Self {
             clock,
             keys,
@@ -227,7 +226,7 @@ impl Startup {
         &self,
         config: &Config,
         listener: Option<TcpListener>,
-    ) -> Result<Admin, ServeError> {
+    ) -> Result<Admin, NodeError> {
         let reactor = self.waker.clone();
         let requests = Arc::new(Requests::new(move || reactor.wake()));
         let view = Arc::new(View::new(starting_status(config, self.me)));
@@ -241,7 +240,7 @@ impl Startup {
             admin::Limits { connections_max, ..admin::Limits::default() },
             self.tls.clone(),
         );
-        Ok(Admin { handle: Some(handle.map_err(ServeError::System)?), view, requests })
+        Ok(Admin { handle: Some(handle.map_err(NodeError::System)?), view, requests })
     }
 
     /// Starts the threads of the shards, the WAL and the pod, and connects the reactor to them.
@@ -251,7 +250,7 @@ impl Startup {
         sockets: Sockets,
         admin: &Admin,
         default_directory: Option<DefaultDirectory>,
-    ) -> Result<(Reactor, Vec<JoinHandle<()>>), ServeError> {
+    ) -> Result<(Reactor, Vec<JoinHandle<()>>), NodeError> {
         let Self { clock, keys: (cluster_keys, keys), tls, me, shard_counters, .. } = self;
         let locator = self.directory.as_ref().and_then(|it| it.wal_loader.locator()).cloned();
         let factory = ShardFactory {
@@ -300,12 +299,12 @@ impl Startup {
             preemption,
             wal,
             default_directory,
-            dump_load: dump_load.transpose().map_err(ServeError::System)?,
+            dump_load: dump_load.transpose().map_err(NodeError::System)?,
             saver: redis_settings.and_then(|settings| Saver::new(rdb.clone(), settings)),
             downloader: Downloader::new(rdb),
-            pod: pod.transpose().map_err(ServeError::System)?,
+            pod: pod.transpose().map_err(NodeError::System)?,
         };
-        Ok((Reactor::new(config, node, resources).map_err(ServeError::System)?, workers))
+        Ok((Reactor::new(config, node, resources).map_err(NodeError::System)?, workers))
     }
 }
 
@@ -408,7 +407,7 @@ fn new_node(
     keys: Option<Keys>,
     wal: Option<&WalThread>,
     now: Now,
-) -> Result<Node, ServeError> {
+) -> Result<Node, NodeError> {
     let mut gossip = new_gossip(config, exposure, me, now)?;
     gossip.set_keys(keys);
     let keeps = wal.map_or(Persistence::Nothing, |wal| wal.persistence);
@@ -429,7 +428,7 @@ fn new_gossip(
     exposure: &Exposure,
     me: NodeId,
     now: Now,
-) -> Result<Gossip, ServeError> {
+) -> Result<Gossip, NodeError> {
     let fresh = ClusterId(clock::random_u128());
     let start = match &config.start {
         Start::Create => GossipStart::Create(fresh),
@@ -457,5 +456,5 @@ fn new_gossip(
             | config.disk.as_ref().map_or(0, |_| features::DATA_DIRECTORY),
     };
     let seed = clock::random_u128() as u64;
-    Gossip::new(me, start, GossipConfig::default(), now.moment, seed).map_err(ServeError::Gossip)
+    Gossip::new(me, start, GossipConfig::default(), now.moment, seed).map_err(NodeError::Gossip)
 }

@@ -23,7 +23,7 @@ use crate::config::flags::ServeArguments;
 use crate::config::redis::{
     Directive, Notes, ProcessSettings, Rewriter, Translation, syntax, translate,
 };
-use crate::io::{self, NodeError, Progress, ServeError};
+use crate::io::{self, NodeError, Progress};
 use log_output::LogOutput;
 use supervisor::Supervisor;
 
@@ -142,7 +142,7 @@ fn serve(
     });
     let Err(error) = outcome else { return Ok(ExitCode::SUCCESS) };
     let message = match error {
-        NodeError::Serve(ServeError::Listen { address, flag: "listen" | "client", error }) => {
+        NodeError::Listen { address, flag: "listen" | "client", error } => {
             format!("cannot listen on {address}: {error}: change bind or port")
         }
         error => error.to_string(),

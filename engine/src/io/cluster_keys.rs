@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use piccolo_gossip::{KeyFault, Keys, Reject};
 use piccolo_schema::time::Moment;
 
-use super::error::ServeError;
+use super::error::NodeError;
 use auth_warnings::{AuthWarnings, LocalKeyAndClusterState};
 
 /// Maximum file size: enough for two keys and some comments.
@@ -32,7 +32,7 @@ pub(super) struct ClusterKeys {
 
 impl ClusterKeys {
     /// Reads `file`, if there is one, and also returns its keys.
-    pub(super) fn load(file: Option<PathBuf>) -> Result<(Self, Option<Keys>), ServeError> {
+    pub(super) fn load(file: Option<PathBuf>) -> Result<(Self, Option<Keys>), NodeError> {
         let keys = file.as_deref().map(read_key_file).transpose()?;
         if let (Some(keys), Some(file)) = (&keys, &file) {
             tracing::info!("--cluster-key {}: {}", file.display(), describe_key_fingerprints(keys));
@@ -87,8 +87,8 @@ impl ClusterKeys {
 /// # Errors
 ///
 /// The file cannot be read, or does not hold valid keys.
-fn read_key_file(path: &Path) -> Result<Keys, ServeError> {
-    let fault = |why: String| ServeError::KeyFile { path: path.to_owned(), why };
+fn read_key_file(path: &Path) -> Result<Keys, NodeError> {
+    let fault = |why: String| NodeError::KeyFile { path: path.to_owned(), why };
     let file = File::open(path).map_err(|error| fault(describe_io_error(&error)))?;
     let mode = file.metadata().map_or(0, |metadata| metadata.permissions().mode());
     let mut text = String::new();

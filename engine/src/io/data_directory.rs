@@ -9,7 +9,7 @@ use piccolo_schema::features::{CACHE, has};
 use piccolo_schema::release::Release;
 use piccolo_wal::{Directory, DiskError, DiskSettings, WalLoader};
 
-use super::error::{NodeError, ServeError};
+use super::error::NodeError;
 use super::fs_directory::{FsDirectory, explain_permission_error};
 use super::pod::volume::finish_erasure;
 use crate::config::Config;
@@ -29,14 +29,14 @@ pub(super) struct DataDirectory {
 
 impl DataDirectory {
     /// Locks the node's directory, if it has one.
-    pub(super) fn open(config: &Config) -> Result<Option<Self>, ServeError> {
+    pub(super) fn open(config: &Config) -> Result<Option<Self>, NodeError> {
         let (path, persistence) = match (&config.disk, &config.members_dir) {
             (Some(disk), _) => (&disk.path, Persistence::Keys),
             (None, Some(path)) => (path, Persistence::Members),
             (None, None) => return Ok(None),
         };
         let failed = |error| {
-            ServeError::from_disk_error(persistence, path, explain_permission_error(path, error))
+            NodeError::from_disk_error(persistence, path, explain_permission_error(path, error))
         };
         Self::lock_and_verify(config, path, persistence).map(Some).map_err(failed)
     }

@@ -11,7 +11,7 @@ use piccolo_os::sync_directory;
 
 use super::clock::wall_time;
 use super::data_directory::DataDirectory;
-use super::error::{NodeError, ServeError};
+use super::error::NodeError;
 use crate::config::ServeConfig;
 
 /// A default directory, and what it had when the node started.
@@ -59,8 +59,7 @@ impl DefaultDirectory {
     /// entered that cluster, the directory is renamed, so that the next start can join the right
     /// one. No thread may have the directory open.
     pub(super) fn resolve_cluster_conflict(self, error: NodeError) -> NodeError {
-        let NodeError::Serve(ServeError::Fatal(cause @ Fatal::ForeignCluster { .. })) = error
-        else {
+        let NodeError::Fatal(cause @ Fatal::ForeignCluster { .. }) = error else {
             return error;
         };
         let Self { path, had_cluster, .. } = self;

@@ -16,8 +16,36 @@ use crate::config::ServeConfig;
 /// Why a node cannot start or must exit. Each message is one line that says what to do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NodeError {
-    #[error(transparent)]
-    Serve(#[from] ServeError),
+    #[error(
+        "address in use: {address}, which is --{flag} (another Redis or Piccolo?): a node needs \
+         four free ports: --client, --peer, --admin, and --cluster-client (by default the --client \
+         port plus 3)"
+    )]
+    InUse { address: SocketAddr, flag: &'static str },
+    #[error("cannot listen on {address}: {error} (use --{flag})")]
+    Listen { address: SocketAddr, flag: &'static str, error: io::Error },
+    #[error("cannot get a resource from the OS: {0}")]
+    System(io::Error),
+    #[error(
+        "--pin: core {core} does not exist or is not available to this process (it may use {cores})"
+    )]
+    NoSuchCore { core: usize, cores: String },
+    #[error("--cluster-key {}: {why}", .path.display())]
+    KeyFile { path: PathBuf, why: String },
+    #[error("--{flag} {}: {error}", .path.display())]
+    Disk { flag: &'static str, path: PathBuf, error: DiskError },
+    #[error("a cluster already exists: {by} answered (use --join {by} instead of --create)")]
+    CreateRefused { by: SocketAddr },
+    #[error("{0}")]
+    Fatal(piccolo_gossip::Fatal),
+    #[error(
+        "this node has stopped with the last replica of {slots} of the slots, whose keys are lost \
+         unless a node that is stopping or down saves them: raise --drain, stop fewer nodes at \
+         once, or use `piccolo leave`"
+    )]
+    LostSlots { slots: u64 },
+    #[error("{0}")]
+    Gossip(piccolo_gossip::ConfigError),
     #[error("{0}")]
     AdminToken(String),
     #[error(transparent)]
@@ -105,143 +133,9 @@ pub(crate) enum NodeError {
 }
 
 impl NodeError {
-    pub(crate) fn exit_code(&self) -> u8 {
-        match self {
-            Self::Serve(error) => error.exit_code(),
-            Self::DefaultDirectory(_, error) if error.is_transient() && !is_bad_path(error) => 1,
-            Self::StandaloneAddressInUse(_)
-            | Self::NoClientAddress(_)
-            | Self::UnixSocket(_, UnixSocketError::InUse) => 1,
-            _ => piccolo_program::exit::USAGE,
-        }
-    }
-
-    /// Does not blame a flag for a directory that no flag names.
-    pub(super) fn with_directory_advice(self, config: &ServeConfig) -> Self {
-        match self {
-            Self::Serve(ServeError::Disk { path, error, .. }) if config.has_default_directory => {
-                Self::DefaultDirectory(std::path::absolute(&path).unwrap_or(path), error)
-            }
-            other => other,
-        }
-    }
-
-    /// Leaves out the advice about ports that a standalone node does not have.
-    pub(super) fn from_bind_error(error: impl Into<Self>, config: &ServeConfig) -> Self {
-        match error.into() {
-            Self::Serve(ServeError::InUse { address, .. }) if config.is_standalone() => {
-                Self::StandaloneAddressInUse(address)
-            }
-            other => other,
-        }
-    }
-}
-
-/// Whether the working directory is deleted or takes no entries, or a file has the name.
-fn is_bad_path(error: &DiskError) -> bool {
-    use io::ErrorKind::{AlreadyExists, NotFound};
-    matches!(error, DiskError::Io(error) if matches!(error.kind(), AlreadyExists | NotFound))
-}
-
-/// The errors of a node that callers of the library can tell apart.
-#[derive(Debug, thiserror::Error)]
-pub enum ServeError {
-    /// Another socket is already bound to the address.
-    #[error(
-        "address in use: {address}, which is --{flag} (another Redis or Piccolo?): a node needs \
-         four free ports: --client, --peer, --admin, and --cluster-client (by default the --client \
-         port plus 3)"
-    )]
-    InUse {
-        /// The listen address.
-        address: SocketAddr,
-        /// The flag that sets the address.
-        flag: &'static str,
-    },
-    /// Binding the address failed for another reason.
-    #[error("cannot listen on {address}: {error} (use --{flag})")]
-    Listen {
-        /// The listen address.
-        address: SocketAddr,
-        /// The flag that sets the address.
-        flag: &'static str,
-        /// The OS error.
-        error: io::Error,
-    },
-    /// The OS refused a resource, such as a thread or an event queue.
-    #[error("cannot get a resource from the OS: {0}")]
-    System(io::Error),
-    /// `--pin` names a core that this process may not use.
-    #[error(
-        "--pin: core {core} does not exist or is not available to this process (it may use {cores})"
-    )]
-    NoSuchCore {
-        /// The core as given.
-        core: usize,
-        /// The cores that the process may use.
-        cores: String,
-    },
-    /// The cluster key file is unreadable or invalid.
-    #[error("--cluster-key {}: {why}", .path.display())]
-    KeyFile {
-        /// The path as given.
-        path: PathBuf,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// A setting cannot be used: the admin token file, a TLS file or a file of users is unreadable
-    /// or invalid, or the cluster has another locator.
-    #[error("{0}")]
-    TokenFile(String),
-    /// The data directory cannot be used.
-    #[error("--{flag} {}: {error}", .path.display())]
-    Disk {
-        /// The flag that names the directory.
-        flag: &'static str,
-        /// The directory's path.
-        path: PathBuf,
-        /// The cause.
-        error: DiskError,
-    },
-    /// `--create` was given, but a cluster exists already.
-    #[error("a cluster already exists: {by} answered (use --join {by} instead of --create)")]
-    CreateRefused {
-        /// The peer address of the member that replied.
-        by: SocketAddr,
-    },
-    /// Gossip found a conflict with another node or cluster, so this node must exit.
-    #[error("{0}")]
-    Fatal(piccolo_gossip::Fatal),
-    /// The node has stopped with keys that were only in its memory, while other members stay.
-    #[error(
-        "this node has stopped with the last replica of {slots} of the slots, whose keys are lost \
-         unless a node that is stopping or down saves them: raise --drain, stop fewer nodes at \
-         once, or use `piccolo leave`"
-    )]
-    LostSlots {
-        /// The number of those slots.
-        slots: u64,
-    },
-    /// Gossip rejects the configuration.
-    #[error("{0}")]
-    Gossip(piccolo_gossip::ConfigError),
-}
-
-impl ServeError {
     pub(super) fn from_disk_error(keeps: Persistence, path: &Path, error: DiskError) -> Self {
         let flag = if keeps == Persistence::Keys { "data-dir" } else { "members-dir" };
         Self::Disk { flag, path: path.to_owned(), error }
-    }
-
-    /// 2 if the operator has to change something. 1 if the error may be transient, so that
-    /// supervisors retry: by then the port may be free, or the interface up.
-    pub fn exit_code(&self) -> u8 {
-        match self {
-            Self::System(_) | Self::InUse { .. } | Self::LostSlots { .. } => 1,
-            Self::Listen { error, .. } if error.kind() != io::ErrorKind::PermissionDenied => 1,
-            Self::Disk { error, .. } if error.is_transient() => 1,
-            _ => 2,
-        }
     }
 
     pub(super) fn from_bind_error(
@@ -264,6 +158,49 @@ impl ServeError {
             Stop::Fatal(fatal) => Err(Self::Fatal(fatal)),
         }
     }
+
+    /// 2 if the operator has to change something. 1 if the error may be transient, so that
+    /// supervisors retry: by then the port may be free, or the interface up.
+    pub(crate) fn exit_code(&self) -> u8 {
+        match self {
+            Self::Listen { error, .. } if error.kind() != io::ErrorKind::PermissionDenied => 1,
+            Self::Disk { error, .. } if error.is_transient() => 1,
+            Self::DefaultDirectory(_, error) if error.is_transient() && !is_bad_path(error) => 1,
+            Self::System(_)
+            | Self::InUse { .. }
+            | Self::LostSlots { .. }
+            | Self::StandaloneAddressInUse(_)
+            | Self::NoClientAddress(_)
+            | Self::UnixSocket(_, UnixSocketError::InUse) => 1,
+            _ => piccolo_program::exit::USAGE,
+        }
+    }
+
+    /// Does not blame a flag for a directory that no flag names.
+    pub(super) fn with_directory_advice(self, config: &ServeConfig) -> Self {
+        match self {
+            Self::Disk { path, error, .. } if config.has_default_directory => {
+                Self::DefaultDirectory(std::path::absolute(&path).unwrap_or(path), error)
+            }
+            other => other,
+        }
+    }
+
+    /// Leaves out the advice about ports that a standalone node does not have.
+    pub(super) fn with_standalone_advice(self, config: &ServeConfig) -> Self {
+        match self {
+            Self::InUse { address, .. } if config.is_standalone() => {
+                Self::StandaloneAddressInUse(address)
+            }
+            other => other,
+        }
+    }
+}
+
+/// Whether the working directory is deleted or takes no entries, or a file has the name.
+fn is_bad_path(error: &DiskError) -> bool {
+    use io::ErrorKind::{AlreadyExists, NotFound};
+    matches!(error, DiskError::Io(error) if matches!(error.kind(), AlreadyExists | NotFound))
 }
 
 #[cfg(test)]
@@ -276,7 +213,7 @@ mod tests {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = taken.local_addr().unwrap();
         let error = std::net::TcpListener::bind(address).unwrap_err();
-        let error = ServeError::from_bind_error(error, address, "client");
+        let error = NodeError::from_bind_error(error, address, "client");
         assert_eq!(
             error.to_string(),
             format!(
@@ -296,7 +233,7 @@ mod tests {
             (io::ErrorKind::AddrNotAvailable, 1),
             (io::ErrorKind::PermissionDenied, 2),
         ] {
-            let error = ServeError::from_bind_error(kind.into(), address, "client");
+            let error = NodeError::from_bind_error(kind.into(), address, "client");
             assert_eq!(error.exit_code(), code, "{error}");
         }
     }

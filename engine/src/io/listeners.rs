@@ -13,7 +13,7 @@ use piccolo_core::shard::ListenerKind;
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
 
-use super::error::{NodeError, ServeError};
+use super::error::NodeError;
 use crate::config::{ClientPort, LISTEN_ADDRESSES_MAX, ServeConfig};
 use unix_socket::UnixSocket;
 pub(super) use unix_socket::UnixSocketError;
@@ -94,7 +94,7 @@ impl Sockets {
     pub(super) fn bind(
         config: &ServeConfig,
     ) -> Result<(Self, Option<std::net::TcpListener>), NodeError> {
-        let in_use = |address, flag| move |error| ServeError::from_bind_error(error, address, flag);
+        let in_use = |address, flag| move |error| NodeError::from_bind_error(error, address, flag);
         let listener = |address, flag, kind| {
             listen(address).map(|socket| Listener::tcp(socket, kind)).map_err(in_use(address, flag))
         };
@@ -136,7 +136,7 @@ fn client_listeners(config: &ServeConfig) -> Result<Vec<Listener>, NodeError> {
                 // Test fixtures for Redis give up at the words "error" and "not listening".
                 tracing::info!("skipping the optional address {address}, which this machine lacks");
             }
-            Err(error) => return Err(ServeError::from_bind_error(error, address, flag).into()),
+            Err(error) => return Err(NodeError::from_bind_error(error, address, flag)),
         }
     }
     if let Some(path) = &config.given.unix_socket {

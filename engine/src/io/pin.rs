@@ -10,7 +10,7 @@ use piccolo_program::proc_stat::StatField;
 use piccolo_schema::time::Moment;
 use rustix::process::Pid;
 
-use super::error::ServeError;
+use super::error::NodeError;
 use crate::config::Pin;
 use policy::{PinAction, PinPolicy, SchedTimes};
 pub(super) use preemption::Preemption;
@@ -24,13 +24,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// The list has a core that this process may not use. If the OS does not report the allowed cores,
 /// no core is rejected.
-pub(super) fn listed_cores(pin: &Pin) -> Result<Vec<CoreId>, ServeError> {
+pub(super) fn listed_cores(pin: &Pin) -> Result<Vec<CoreId>, NodeError> {
     let Pin::Cores(list) = pin else { return Ok(Vec::new()) };
     let all = core_affinity::get_core_ids().unwrap_or_default();
     let absent = list.iter().find(|id| all.iter().all(|core| core.id != **id));
     if let (Some(core), false) = (absent, all.is_empty()) {
         let cores = all.iter().map(|core| core.id.to_string()).collect::<Vec<_>>();
-        return Err(ServeError::NoSuchCore { core: *core, cores: cores.join(",") });
+        return Err(NodeError::NoSuchCore { core: *core, cores: cores.join(",") });
     }
     Ok(list.iter().map(|id| CoreId { id: *id }).collect())
 }

@@ -25,7 +25,7 @@ use super::admin_token::AdminToken;
 use super::clock::Clock;
 use super::cluster_keys::ClusterKeys;
 use super::default_directory::DefaultDirectory;
-use super::error::{NodeError, ServeError};
+use super::error::NodeError;
 use super::fd_budget::FdBudget;
 use super::handoff::{ReactorQueues, ReactorToShardMessage as Message};
 use super::listeners::{LISTENERS_MAX, Sockets};
@@ -245,10 +245,10 @@ impl Reactor {
                 report(Progress::Stopping);
             }
             if let Some(stop) = self.poll_exit(now) {
-                ServeError::result_for_stop_reason(stop)?;
+                NodeError::result_for_stop_reason(stop)?;
                 return match self.node.slots_lost_at_departure() {
                     0 => Ok(()),
-                    slots => Err(ServeError::LostSlots { slots }.into()),
+                    slots => Err(NodeError::LostSlots { slots }),
                 };
             }
         }

@@ -16,7 +16,7 @@ use piccolo_schema::time::UnixMillis;
 use super::cgroup;
 use super::clock::{self, Clock};
 use super::data_directory::DataDirectory;
-use super::error::ServeError;
+use super::error::NodeError;
 use super::handoff::{self, ReactorQueues};
 use super::pin::{self, AutoPinning, Preemption};
 use super::redis_directory;
@@ -157,18 +157,18 @@ impl ShardFactory<'_> {
         mut directory: Option<DataDirectory>,
         reactor: &Arc<ThreadWaker>,
         requests: &Arc<Requests>,
-    ) -> Result<Threads, ServeError> {
+    ) -> Result<Threads, NodeError> {
         let Self { config, me, shard_counters, clock, .. } = self;
         let shards = config.shards.get();
         let polls: Vec<mio::Poll> = (0..shards)
             .map(|_| mio::Poll::new())
             .collect::<Result<_, _>>()
-            .map_err(ServeError::System)?;
+            .map_err(NodeError::System)?;
         let shard_wakers = polls
             .iter()
             .map(|poll| ThreadWaker::new(poll.registry()))
             .collect::<Result<Vec<_>, _>>()
-            .map_err(ServeError::System)?;
+            .map_err(NodeError::System)?;
         let cores = pin::listed_cores(&config.pin)?;
         let container_bytes = cgroup::memory_limit_bytes();
         let container = container_bytes.and_then(|bytes| self.container_limits(bytes));
@@ -193,7 +193,7 @@ impl ShardFactory<'_> {
         let wal = directory.map(|directory| {
             WalThread::start(directory, me, &shard_wakers, shard_counters.clone(), clock)
         });
-        let wal = wal.transpose().map_err(ServeError::System)?;
+        let wal = wal.transpose().map_err(NodeError::System)?;
         let (queues, shard_queues) =
             handoff::create_queues(&shard_wakers, reactor, requests, wal.as_ref());
         let sampler = ProcessSampler::new(container.map(|limits| limits.resident_target));
@@ -208,7 +208,7 @@ impl ShardFactory<'_> {
                 let shard = ThreadShardHandle::new(all, index);
                 Worker::new(shard, poll, own_queues, clock, tls, sampler).run();
             });
-            threads.push(spawned.map_err(ServeError::System)?);
+            threads.push(spawned.map_err(NodeError::System)?);
         }
         let thread_ids: Vec<_> = tid_receiver.iter().take(shards.into()).flatten().collect();
         let preemption = Preemption::new(if config.given.is_cache() { &thread_ids } else { &[] });

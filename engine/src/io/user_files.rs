@@ -19,7 +19,7 @@ use piccolo_core::directives::RunningConfig;
 use piccolo_core::users::{SharedUsers, TABLE_BYTES_MAX, UserFiles, UserTable, Vote};
 use piccolo_program::audit;
 
-use super::error::{NodeError, ServeError};
+use super::error::NodeError;
 use super::signals::ignore_sigxfsz;
 use crate::config::ServeConfig;
 use crate::config::redis::Rewriter;
@@ -95,7 +95,7 @@ pub(super) fn start(
     if directory.or(acl_file).is_none() && rewriter.is_none() {
         return Ok(None);
     }
-    ignore_sigxfsz().map_err(ServeError::System)?;
+    ignore_sigxfsz().map_err(NodeError::System)?;
     let must_stop = Arc::<AtomicBool>::default();
     let writer = FileWriter {
         users: users.clone(),
@@ -106,7 +106,7 @@ pub(super) fn start(
         must_stop: must_stop.clone(),
     };
     let thread = thread::Builder::new().name("user-files".into()).spawn(move || writer.run());
-    let thread = thread.map_err(ServeError::System)?;
+    let thread = thread.map_err(NodeError::System)?;
     let (acl_file, handle) = (acl_file.map(|it| it.display().to_string()), thread.thread().clone());
     users.set_files(UserFiles { acl_file, wake: Box::new(move || handle.unpark()) });
     Ok(Some(UserFileThread { thread: Some(thread), must_stop }))

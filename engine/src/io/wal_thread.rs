@@ -21,7 +21,7 @@ use piccolo_wal::{Block, DiskError, StoredVotes, WalLoader, Writer};
 
 use super::clock::Clock;
 use super::data_directory::DataDirectory;
-use super::error::{NodeError, ServeError};
+use super::error::NodeError;
 use super::fs_directory::FsDirectory;
 use super::shared_writer::{FsWriter, SharedWriter};
 use super::thread_waker::ThreadWaker;
@@ -177,7 +177,7 @@ impl WalThread {
         self.thread
             .join()
             .unwrap_or(Ok(()))
-            .map_err(|error| ServeError::from_disk_error(self.persistence, &self.path, error))?;
+            .map_err(|error| NodeError::from_disk_error(self.persistence, &self.path, error))?;
         match self.worker.excluded_database.load(SeqCst) {
             0 => Ok(()),
             database => Err(NodeError::ExcludedDatabase { path: self.path, database }),

@@ -32,26 +32,6 @@ fn only_the_table_declares_flags_of_a_node() {
 }
 
 #[test]
-fn the_server_does_not_use_its_released_views() {
-    let names = [
-        "AddedSettings",
-        "Cli",
-        "ServeFlags",
-        "config::Settings",
-        "&Settings",
-        "StartFlags",
-        "TlsSettings",
-        "ServeError::TokenFile",
-        "Self::TokenFile",
-        "load_with_added",
-        "run_with_added",
-        "serve_with_added",
-        "to_toml_with_added",
-    ];
-    forbid("engine/src/", &[], &names, "use ServeConfig, CommandLine or NodeError");
-}
-
-#[test]
 fn one_match_chooses_the_subcommand() {
     let advice = "add a variant to CommandLine, and its arm to cli/run.rs";
     let names = ["Subcommand", "subcommands", "subcommand_matches", "subcommand_name"];

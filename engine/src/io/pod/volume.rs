@@ -7,13 +7,13 @@ use piccolo_core::node::Persistence;
 use piccolo_wal::{Directory, DiskError};
 
 use crate::config::Config;
-use crate::io::{FsDirectory, ServeError};
+use crate::io::{FsDirectory, NodeError};
 
 /// Exists while files are deleted, so that a crash leaves no partial WAL to replay.
 const MARKER_NAME: &str = "erasing";
 
 /// Deletes the node's files. Its threads must have closed the directory.
-pub(in crate::io) fn erase(config: &Config) -> Result<(), ServeError> {
+pub(in crate::io) fn erase(config: &Config) -> Result<(), NodeError> {
     let (path, persistence) = match (&config.disk, &config.members_dir) {
         (Some(disk), _) => (&disk.path, Persistence::Keys),
         (None, Some(path)) => (path, Persistence::Members),
@@ -26,7 +26,7 @@ pub(in crate::io) fn erase(config: &Config) -> Result<(), ServeError> {
         directory.sync_names()?;
         Ok(finish_erasure(&mut directory)?)
     };
-    erase().map_err(|error| ServeError::from_disk_error(persistence, path, error))
+    erase().map_err(|error| NodeError::from_disk_error(persistence, path, error))
 }
 
 /// Completes an erasure, if one has begun. Files that no node has written stay.
