@@ -31,7 +31,6 @@ mod values;
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
-use std::ops::Deref;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -46,7 +45,7 @@ pub(crate) use container::ContainerLimits;
 pub use error::ConfigError;
 pub use flags::Pin;
 use flags::ServeArguments;
-pub(crate) use given::{GivenSettings, impl_args};
+pub(crate) use given::GivenSettings;
 pub use host::{Address, Host};
 pub(crate) use listen::{ClientPort, LISTEN_ADDRESSES_MAX, ListenAddress, SocketMode};
 pub(crate) use redis_files::{DumpLoader, RedisFiles, ShardConnector};
@@ -54,104 +53,9 @@ pub(crate) use redis_files::{DumpLoader, RedisFiles, ShardConnector};
 /// The configuration with which a node runs.
 #[derive(Debug, Clone)]
 pub(crate) struct ServeConfig {
-    /// Every setting of the table, merged from the flags, the environment and the file.
+    /// Every setting of the table, merged from the flags, the environment and the file. Most other
+    /// fields follow from these.
     pub(crate) given: GivenSettings,
-    /// The addresses and limits that follow from those.
-    pub(crate) resolved: Config,
-    /// The host names that `resolved` has only as IP addresses.
-    pub(crate) advertised_hosts: AdvertisedHosts,
-    /// Whether no setting names the directory in `resolved`.
-    pub(crate) has_default_directory: bool,
-    /// Set by `piccolo redis-server`.
-    pub(crate) redis_files: Option<(RedisFiles, DumpLoader)>,
-    /// Also set by `piccolo redis-server`, whose configuration replaces stored users and settings.
-    pub(crate) redis_extras: Option<redis::ExtraSettings>,
-}
-
-impl ServeConfig {
-    /// Merges the flags with the configuration file, and validates the result. `cores` is the
-    /// number of cores that the process may use. Waits up to a minute for host names to resolve,
-    /// except with `--print-config`.
-    pub(crate) fn load(arguments: ServeArguments, cores: usize) -> Result<Self, ConfigError> {
-        let mut config = Self::merge(arguments, cores)?;
-        config.add_default_directory();
-        config.check_sync_has_wal().map(|()| config)
-    }
-
-    /// As [`Self::load`], but Redis' directives decide whether the node has a directory.
-    pub(crate) fn load_for_redis(
-        arguments: ServeArguments,
-        cores: usize,
-    ) -> Result<Self, ConfigError> {
-        let config = Self::merge(arguments, cores)?;
-        config.check_sync_has_wal().map(|()| config)
-    }
-
-    fn merge(arguments: ServeArguments, cores: usize) -> Result<Self, ConfigError> {
-        let ServeArguments { given, config, print_config } = arguments;
-        let mut lower = config.as_deref().map(file::read_given).transpose()?.unwrap_or_default();
-        // Either way to give the password overrides both in the file.
-        if given.requirepass.is_some() || given.password_file.is_some() {
-            (lower.requirepass, lower.password_file) = (None, None);
-        }
-        let mut given = given.over(lower);
-        given.validate_tls()?;
-        given.requirepass = password::resolve(&given)?;
-        let attempt = || Config::from_settings(&given, cores);
-        let resolved = if print_config { attempt() } else { resolve::retry_transient(attempt) }?;
-        let advertised_hosts = AdvertisedHosts::of(&given, &resolved);
-        let config = Self {
-            given,
-            resolved,
-            advertised_hosts,
-            has_default_directory: false,
-            redis_files: None,
-            redis_extras: None,
-        };
-        config.check_client_listeners()?;
-        config.check_sentinel_port().map(|()| config)
-    }
-
-    /// Whether `--max-memory` is unset, so that the node's container decides.
-    pub(crate) fn derives_limits(&self) -> bool {
-        self.given.max_memory.is_none() && self.max_memory == 0
-    }
-}
-
-impl Deref for ServeConfig {
-    type Target = Config;
-
-    fn deref(&self) -> &Config {
-        &self.resolved
-    }
-}
-
-/// Whether a node bootstraps a new cluster or joins one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Start {
-    /// It creates a cluster, and owns every slot.
-    Create,
-    /// It joins a cluster.
-    Join {
-        /// Peer addresses as `HOST:PORT`, at least one, resolved again on every attempt. May
-        /// include the node itself.
-        seeds: Vec<String>,
-        /// If given: once this many nodes without a cluster have met, the one with the lowest name
-        /// bootstraps it. More than half of `seeds`, so that two halves cannot both do so.
-        expect: Option<usize>,
-    },
-}
-
-impl Start {
-    /// The addresses of `--join`; empty for `Create`.
-    pub(crate) fn seeds(&self) -> &[String] {
-        if let Self::Join { seeds, .. } = self { seeds } else { &[] }
-    }
-}
-
-/// A node's validated addresses, limits and directories.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Config {
     /// Whether to create or join a cluster. No default, so that none is created by accident.
     pub start: Start,
     /// Whether it is a bootstrap node, which counts towards `--expect`. A `host` outside the
@@ -187,13 +91,13 @@ pub struct Config {
     /// File with the keys by which nodes authenticate each other. Default none: any machine that
     /// reaches `peer` can join.
     pub cluster_key: Option<PathBuf>,
-    /// Number of shards, each a thread, at most [`Config::SHARDS_MAX`]. Default: the number of
+    /// Number of shards, each a thread, at most [`Self::SHARDS_MAX`]. Default: the number of
     /// cores that `pin` lists, if it is a list; else the machine's cores minus one.
     pub shards: NonZeroU16,
     /// CPU pinning of the shards' threads. Default: each is pinned, which keeps caches warm, for as
     /// long as its core is uncontended.
     pub pin: Pin,
-    /// Replicas of each key, at most [`Config::REPLICAS_MAX`]; fewer while there are fewer nodes.
+    /// Replicas of each key, at most [`Self::REPLICAS_MAX`]; fewer while there are fewer nodes.
     /// Default 3, which survives any single crash.
     pub replicas: u8,
     /// When writes are acknowledged. Default: once a majority of the replicas has them.
@@ -209,7 +113,7 @@ pub struct Config {
     /// The node's failure domain; a slot's replicas go to different zones. Default empty: all nodes
     /// are in one zone. Allows the same characters as a name.
     pub zone: String,
-    /// Share of the ring relative to other nodes, 1 to [`Config::WEIGHT_MAX`]. Default 1.
+    /// Share of the ring relative to other nodes, 1 to [`Self::WEIGHT_MAX`]. Default 1.
     pub weight: u16,
     /// How long a graceful stop may take, at most an hour; 0 stops at once. Default 30 s: draining
     /// takes seconds, and most supervisors kill later than that.
@@ -233,9 +137,17 @@ pub struct Config {
     /// The directory in which a node without `disk` keeps its roster. Default in a cache:
     /// `piccolo-PORT`.
     pub members_dir: Option<PathBuf>,
+    /// The host names behind the advertised addresses.
+    pub(crate) advertised_hosts: AdvertisedHosts,
+    /// Whether no setting names the node's directory.
+    pub(crate) has_default_directory: bool,
+    /// Set by `piccolo redis-server`.
+    pub(crate) redis_files: Option<(RedisFiles, DumpLoader)>,
+    /// Also set by `piccolo redis-server`, whose configuration replaces stored users and settings.
+    pub(crate) redis_extras: Option<redis::ExtraSettings>,
 }
 
-impl Config {
+impl ServeConfig {
     /// Maximum number of shards: the protocol counts them in 16 bits, and the mesh between them
     /// grows quadratically; 256 shards have 65,536 queues.
     pub const SHARDS_MAX: u16 = 256;
@@ -244,9 +156,66 @@ impl Config {
     /// Maximum weight: each unit is 64 tokens, all of which the ring keeps in memory.
     pub const WEIGHT_MAX: u16 = 100;
 
-    /// Whether other machines reach the listeners for clients.
-    pub fn is_open(&self) -> bool {
-        [self.client, self.cluster_client].iter().any(|address| !address.ip().is_loopback())
+    /// Merges the flags with the configuration file, and validates the result. `cores` is the
+    /// number of cores that the process may use. Waits up to a minute for host names to resolve,
+    /// except with `--print-config`.
+    pub(crate) fn load(arguments: ServeArguments, cores: usize) -> Result<Self, ConfigError> {
+        let mut config = Self::merge(arguments, cores)?;
+        config.add_default_directory();
+        config.check_sync_has_wal().map(|()| config)
+    }
+
+    /// As [`Self::load`], but Redis' directives decide whether the node has a directory.
+    pub(crate) fn load_for_redis(
+        arguments: ServeArguments,
+        cores: usize,
+    ) -> Result<Self, ConfigError> {
+        let config = Self::merge(arguments, cores)?;
+        config.check_sync_has_wal().map(|()| config)
+    }
+
+    fn merge(arguments: ServeArguments, cores: usize) -> Result<Self, ConfigError> {
+        let ServeArguments { given, config, print_config } = arguments;
+        let mut lower = config.as_deref().map(file::read_given).transpose()?.unwrap_or_default();
+        // Either way to give the password overrides both in the file.
+        if given.requirepass.is_some() || given.password_file.is_some() {
+            (lower.requirepass, lower.password_file) = (None, None);
+        }
+        let mut given = given.over(lower);
+        given.validate_tls()?;
+        given.requirepass = password::resolve(&given)?;
+        let attempt = || Self::from_settings(&given, cores);
+        let config = if print_config { attempt() } else { resolve::retry_transient(attempt) }?;
+        config.check_client_listeners()?;
+        config.check_sentinel_port().map(|()| config)
+    }
+
+    /// Whether `--max-memory` is unset, so that the node's container decides.
+    pub(crate) fn derives_limits(&self) -> bool {
+        self.given.max_memory.is_none() && self.max_memory == 0
+    }
+}
+
+/// Whether a node bootstraps a new cluster or joins one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Start {
+    /// It creates a cluster, and owns every slot.
+    Create,
+    /// It joins a cluster.
+    Join {
+        /// Peer addresses as `HOST:PORT`, at least one, resolved again on every attempt. May
+        /// include the node itself.
+        seeds: Vec<String>,
+        /// If given: once this many nodes without a cluster have met, the one with the lowest name
+        /// bootstraps it. More than half of `seeds`, so that two halves cannot both do so.
+        expect: Option<usize>,
+    },
+}
+
+impl Start {
+    /// The addresses of `--join`; empty for `Create`.
+    pub(crate) fn seeds(&self) -> &[String] {
+        if let Self::Join { seeds, .. } = self { seeds } else { &[] }
     }
 }
 

@@ -55,7 +55,7 @@ use piccolo_schema::release::Release;
 use piccolo_schema::time::Now;
 
 use crate::admin::{self, Metrics, Requests, Status, View};
-use crate::config::{Config, ServeConfig, Start};
+use crate::config::{ServeConfig, Start};
 use crate::exposure::Exposure;
 use crate::tls::NodeTls;
 use admin_token::AdminToken;
@@ -171,37 +171,40 @@ impl Startup {
     /// Reads the node's files. Completes `config` with the name that the directory records, the
     /// number of clients that can be opened, and the settings from Kubernetes.
     fn prepare(config: &mut ServeConfig) -> Result<Self, NodeError> {
-        let ServeConfig { given, resolved: config, redis_files, redis_extras, .. } = config;
         let clock = Clock::start();
         let keys = ClusterKeys::load(config.cluster_key.clone())?;
-        let (access, tls) = (admin_access(config)?, Arc::new(NodeTls::load(given)?));
+        let (access, tls) = (admin_access(config)?, Arc::new(NodeTls::load(&config.given)?));
         let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
         config.clients_max = fd_budget.clients_max(config.clients_max);
-        let (mut directory, load) = redis_directory::open(config, redis_files.as_ref())?;
-        if let Some((directory, release)) = directory.as_mut().zip(given.compatible_with) {
+        let (mut directory, load) = redis_directory::open(config)?;
+        if let Some((directory, release)) = directory.as_mut().zip(config.given.compatible_with) {
             directory.keep_compatible_with(release)?;
         }
         if let Some(directory @ DataDirectory { wal_loader, .. }) = &directory {
-            directory.check_cache_mode(given.is_cache())?;
+            directory.check_cache_mode(config.given.is_cache())?;
             let is_created = wal_loader.roster().cluster.is_some();
-            if is_created && redis_extras.as_ref().is_some_and(|it| !it.names_single_slot_databases)
+            if is_created
+                && config.redis_extras.as_ref().is_some_and(|it| !it.names_single_slot_databases)
             {
-                given.single_slot_databases = None;
+                config.given.single_slot_databases = None;
             }
-            wal_loader.locator().map_or(Ok(()), |stored| given.locator_request().check(stored))?;
+            wal_loader
+                .locator()
+                .map_or(Ok(()), |stored| config.given.locator_request().check(stored))?;
             config.name.clone_from(&wal_loader.node_file.name);
         }
-        let (pod, me) = (Pod::discover(config, given)?, instance_id(directory.as_ref()));
+        let (pod, me) = (Pod::discover(config)?, instance_id(directory.as_ref()));
         let shard_counters: Arc<[SharedCounters]> =
             (0..config.shards.get()).map(|_| SharedCounters::default()).collect();
         shard_counters[0]
             .client_limits
             .clients_possible
             .get_or_init(|| fd_budget.clients_max(u32::MAX));
-        if let (Some(first), Some(second)) = (&config.requirepass, &given.alternate_password) {
+        if let (Some(first), Some(second)) = (&config.requirepass, &config.given.alternate_password)
+        {
             shard_counters[0].users().set_alternate_password(first.as_bytes(), second.as_bytes());
         }
-        if let Some(name) = &given.cluster_name {
+        if let Some(name) = &config.given.cluster_name {
             shard_counters[0].users().set_cluster_name(name);
         }
         let poll = mio::Poll::new().map_err(NodeError::System)?;
@@ -224,7 +227,7 @@ impl Startup {
 
     fn start_admin(
         &self,
-        config: &Config,
+        config: &ServeConfig,
         listener: Option<TcpListener>,
     ) -> Result<Admin, NodeError> {
         let reactor = self.waker.clone();
@@ -348,7 +351,7 @@ fn abort_on_panic() {
 }
 
 /// The status until the reactor's first tick.
-fn starting_status(config: &Config, me: NodeId) -> Status {
+fn starting_status(config: &ServeConfig, me: NodeId) -> Status {
     Status {
         name: config.name.clone(),
         id: format!("{:032x}", me.0),
@@ -359,7 +362,7 @@ fn starting_status(config: &Config, me: NodeId) -> Status {
 }
 
 /// The access rules of the admin port. Reads the file of `--admin-token`.
-fn admin_access(config: &Config) -> Result<admin::Access, NodeError> {
+fn admin_access(config: &ServeConfig) -> Result<admin::Access, NodeError> {
     let token = config
         .admin_token
         .as_ref()
@@ -369,7 +372,7 @@ fn admin_access(config: &Config) -> Result<admin::Access, NodeError> {
 
 /// The startup line of the server log.
 fn startup_message(config: &ServeConfig, directory: Option<&DataDirectory>) -> String {
-    let Config { name, shards, cluster_client, advertise_peer, admin, .. } = &**config;
+    let ServeConfig { name, shards, cluster_client, advertise_peer, admin, .. } = config;
     let client = config.client_endpoints();
     let start = format!("piccolo {} as {name}: clients at {client}", env!("CARGO_PKG_VERSION"));
     if config.is_standalone() {

@@ -58,7 +58,7 @@ const NODES_MAX: i64 = 32;
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum of `--shards`, as the type that clap's range needs.
-const SHARDS_MAX: i64 = crate::config::Config::SHARDS_MAX as i64;
+const SHARDS_MAX: i64 = crate::config::ServeConfig::SHARDS_MAX as i64;
 
 /// The id of `--tls`. It is no field of [`DevFlags`], which users of the released library may build
 /// with a literal.

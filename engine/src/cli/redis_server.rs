@@ -221,7 +221,7 @@ fn equivalent_file(
     comments
         .extend(process.log_file.iter().map(|it| format!("no key for: logfile {}", it.display())));
     comments.extend(irrelevant_line(notes));
-    let mut file = settings.to_toml(|_| true);
+    let mut file = settings.to_toml();
     file.extend(comments.iter().map(|comment| format!("# {}\n", text::escaped(comment))));
     file
 }

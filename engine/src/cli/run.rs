@@ -131,7 +131,7 @@ fn serve(arguments: ServeArguments, out: &mut Stdout) -> Result<ExitCode, Failur
     }
     // An error is reported here, while the logger still runs.
     if print_config {
-        let toml = config.effective_settings().to_toml(|_| true);
+        let toml = config.effective_settings().to_toml();
         return Ok(report(write!(out, "{toml}").map_err(CliError::Output)));
     }
     Ok(report(io::run_node(config)))

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use super::error::ConfigError;
 use super::host::{Address, Host};
 use super::resolve::{HostResolver, wildcard_ip_of_same_family};
-use super::{Config, GivenSettings, ServeConfig, standalone};
+use super::{GivenSettings, ServeConfig, standalone};
 
 const CLIENT_PORT: u16 = 7379;
 const PEER_PORT: u16 = 7380;
@@ -127,14 +127,14 @@ pub(crate) struct AdvertisedHosts {
 }
 
 impl AdvertisedHosts {
-    /// `config` was made from `settings`.
-    pub(super) fn of(settings: &GivenSettings, config: &Config) -> Self {
+    /// `cluster_client` is the listen address that follows from `settings`.
+    pub(super) fn of(settings: &GivenSettings, cluster_client: SocketAddr) -> Self {
         let name = |address: Option<&Address>| match address? {
             Address::Named(name, _) => Some(name.clone()),
             Address::Known(_) => None,
         };
         let client = settings.advertise_client.as_ref();
-        let inherited = client.filter(|_| config.cluster_client.ip().is_unspecified());
+        let inherited = client.filter(|_| cluster_client.ip().is_unspecified());
         let cluster_client = name(settings.advertise_cluster_client.as_ref().or(inherited));
         Self { client: name(client), cluster_client }
     }
@@ -160,9 +160,7 @@ impl ServeConfig {
             .into_iter()
             .try_for_each(|other| check_distinct(&[("sentinel-port", address), other]))
     }
-}
 
-impl Config {
     /// The advertised address of the admin port.
     pub fn advertise_admin(&self) -> SocketAddr {
         reachable_address(self.admin, self.advertise_peer.ip())

@@ -64,10 +64,9 @@ impl ServeConfig {
         }
         let fitting =
             shards_within(self.shard_bytes_max(container).min(container / SHARDS_DIVISOR));
-        self.resolved.shards = self.shards.min(fitting);
+        self.shards = self.shards.min(fitting);
         if self.given.move_slots_max.is_none() {
-            self.resolved.moves.slots_max =
-                MigrationBudget::SLOTS_PER_SHARD * u32::from(self.shards.get());
+            self.moves.slots_max = MigrationBudget::SLOTS_PER_SHARD * u32::from(self.shards.get());
         }
     }
 

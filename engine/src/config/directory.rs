@@ -32,10 +32,10 @@ impl ServeConfig {
         }
         self.has_default_directory = true;
         if self.given.is_cache() {
-            self.resolved.members_dir = Some(path);
+            self.members_dir = Some(path);
         } else {
             let sync = self.given.sync.unwrap_or_default();
-            self.resolved.disk = Some(DiskSettings { path, sync });
+            self.disk = Some(DiskSettings { path, sync });
         }
     }
 

@@ -81,7 +81,7 @@ macro_rules! given_settings {
 settings_table!(given_settings);
 
 impl GivenSettings {
-    /// The settings in a parsed command, which may lack some of the flags.
+    /// The settings in a parsed command.
     pub(crate) fn from_matches(matches: &ArgMatches) -> Self {
         let [line, environment, defaults] =
             [ValueSource::CommandLine, ValueSource::EnvVariable, ValueSource::DefaultValue]
@@ -126,34 +126,26 @@ impl GivenSettings {
     }
 }
 
-/// Implements clap's traits for a type with `from_matches` and `over`, which has these flags.
-macro_rules! impl_args {
-    ($Type:ty, $flags:expr) => {
-        impl Args for $Type {
-            fn augment_args(command: Command) -> Command {
-                command.args($flags)
-            }
+impl Args for GivenSettings {
+    fn augment_args(command: Command) -> Command {
+        command.args(Self::flags())
+    }
 
-            fn augment_args_for_update(command: Command) -> Command {
-                Self::augment_args(command)
-            }
-        }
-
-        impl FromArgMatches for $Type {
-            fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-                Ok(Self::from_matches(matches))
-            }
-
-            fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-                *self = Self::from_matches(matches).over(std::mem::take(self));
-                Ok(())
-            }
-        }
-    };
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
 }
-pub(crate) use impl_args;
 
-impl_args!(GivenSettings, Self::flags());
+impl FromArgMatches for GivenSettings {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self::from_matches(matches))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_matches(matches).over(std::mem::take(self));
+        Ok(())
+    }
+}
 
 fn row(name: &str) -> &'static Row {
     settings::row(name).expect("the name is from the table")

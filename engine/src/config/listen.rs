@@ -102,7 +102,8 @@ impl ServeConfig {
 
     /// Whether other machines reach a listener for clients.
     pub(crate) fn is_open(&self) -> bool {
-        self.resolved.is_open() || self.given.open_listed_ports().next().is_some()
+        [self.client, self.cluster_client].iter().any(|address| !address.ip().is_loopback())
+            || self.given.open_listed_ports().next().is_some()
     }
 
     /// Where clients connect, for the log.
@@ -222,9 +223,8 @@ mod tests {
         let config = load(&line).unwrap();
         let values = config.redis_listener_settings().map(|(_, value)| value);
         assert_eq!(values, ["127.0.0.1 -::1", "1", "7379", "s", "770"]);
-        assert_eq!(
-            config.given.to_toml(|name| ["listen", "protected-mode"].contains(&name)),
-            "listen = [\"127.0.0.1:7379\", \"-[::1]:7379\", \"-clear:[::1]:1\"]\n"
-        );
+        let printed = config.given.to_toml();
+        let listen = "listen = [\"127.0.0.1:7379\", \"-[::1]:7379\", \"-clear:[::1]:1\"]\n";
+        assert!(printed.contains(listen) && !printed.contains("protected-mode"), "{printed}");
     }
 }

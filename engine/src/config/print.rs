@@ -11,25 +11,24 @@ use toml::Value;
 use super::{Address, GivenSettings, ServeConfig, Start};
 
 impl GivenSettings {
-    /// The selected rows as TOML, one key to a line. A password is not shown, only that there is
-    /// one. An unset key is a comment, because an older release may refuse it.
-    pub(crate) fn to_toml(&self, is_selected: impl Fn(&str) -> bool) -> String {
+    /// The settings as TOML, one key to a line. A password is not shown, only that there is
+    /// one. An unset key is a comment, because the previous release may refuse it.
+    pub(crate) fn to_toml(&self) -> String {
         let log_format = self.log_format.filter(|it| *it != LogFormat::default());
         let given = Self { log_format, ..self.clone() }.values();
         let rows = given.into_iter().zip(self.with_defaults().values());
-        rows.filter(|((row, ..), _)| is_selected(row.name))
-            .map(|((row, given, is_list), (_, value, _))| {
-                let empty = if is_list { Value::Array(Vec::new()) } else { "".into() };
-                line(row, given.is_some(), value.unwrap_or(empty))
-            })
-            .collect()
+        rows.map(|((row, given, is_list), (_, value, _))| {
+            let empty = if is_list { Value::Array(Vec::new()) } else { "".into() };
+            line(row, given.is_some(), value.unwrap_or(empty))
+        })
+        .collect()
     }
 }
 
 impl ServeConfig {
     /// The given settings, and what has been resolved from them.
     pub(crate) fn effective_settings(&self) -> GivenSettings {
-        let (it, hosts) = (self.resolved.clone(), self.advertised_hosts.clone());
+        let (it, hosts) = (self.clone(), self.advertised_hosts.clone());
         let named = |host: Option<String>, address: SocketAddr| {
             Some(host.map_or(Address::Known(address), |host| Address::Named(host, address.port())))
         };

@@ -31,7 +31,7 @@ fn config(line: &str) -> ServeConfig {
 
 /// The output of `--print-config`.
 fn printed(line: &str) -> String {
-    config(line).effective_settings().to_toml(|_| true)
+    config(line).effective_settings().to_toml()
 }
 
 /// The one-line error for an invalid command line.
@@ -331,7 +331,7 @@ fn a_printed_configuration_has_every_key_but_no_password() {
     let local = "--standalone --cache --listen none --unixsocket s --unixsocketperm 7 \
                  --protected-mode no --cluster-name n";
     let both = text
-        + &flags(local).given.to_toml(|_| true)
+        + &flags(local).given.to_toml()
         + &printed("--join a:1 --expect 1 --cluster-key k --admin-token t --members-dir m");
     let hidden = ["requirepass", "requirepass-alternate"];
     for word in
@@ -362,7 +362,7 @@ fn lists_and_choices_survive_printing_and_flags_override_the_file() {
     assert_eq!(given.atomicity.unwrap().to_string(), "all");
     assert_eq!(given.sentinel_names.as_deref().unwrap(), ["a", "b", "c"]);
     assert_eq!(given.event_classes.unwrap().to_string(), "xE");
-    let file = TempFile::with_text("lists", &given.to_toml(|_| true));
+    let file = TempFile::with_text("lists", &given.to_toml());
     let with_file = format!("--create --config {}", file.0.display());
     assert_eq!(merged(&with_file), given);
     let atomicity = merged(&format!("{with_file} --atomicity watch")).atomicity;
@@ -377,7 +377,7 @@ fn the_sentinel_port_is_a_port_of_its_own_at_the_client_address() {
     let address = |text: &str| {
         let file = TempFile::with_text("sentinel", text);
         let config = load(&format!("--create --client 127.0.0.2:9 --config {}", file.0.display()))?;
-        assert!(config.given.to_toml(|_| true).contains(text));
+        assert!(config.given.to_toml().contains(text));
         Ok(config.sentinel_address())
     };
     assert_eq!(address(""), Ok(None));

@@ -1,4 +1,4 @@
-//! Validates the settings, and fills in defaults to build a [`Config`].
+//! Validates the settings, and fills in defaults to build a [`ServeConfig`].
 
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use piccolo_program::value::{is_host_and_port, within};
 use piccolo_schema::limits::NAME_BYTES_MAX;
 use piccolo_wal::DiskSettings;
 
-use super::addresses::{self, Addresses};
+use super::addresses::{self, Addresses, AdvertisedHosts};
 use super::error::ConfigError;
 use super::resolve::{HostResolver, SystemNetwork};
-use super::{Config, GivenSettings, Pin, Start, standalone};
+use super::{GivenSettings, Pin, ServeConfig, Start, standalone};
 
 impl GivenSettings {
     /// The values for the fields that the table declares in a shard.
@@ -38,7 +38,7 @@ impl GivenSettings {
     }
 }
 
-impl Config {
+impl ServeConfig {
     /// Checks the settings, resolves their host names, and fills in what they leave out.
     pub(super) fn from_settings(given: &GivenSettings, cores: usize) -> Result<Self, ConfigError> {
         let (start, disk) = check_required(given)?;
@@ -70,6 +70,7 @@ impl Config {
             }
         };
         Ok(Self {
+            given: given.clone(),
             is_founder: settings.expect.is_some() && settings.host.as_ref().is_none_or(is_seed),
             start,
             name: check_printable("name", settings.name.unwrap_or_else(default_name))?,
@@ -107,6 +108,10 @@ impl Config {
             log_level: value_of(settings.log_level),
             disk,
             members_dir: settings.members_dir,
+            advertised_hosts: AdvertisedHosts::of(given, addresses.cluster_client),
+            has_default_directory: false,
+            redis_files: None,
+            redis_extras: None,
         })
     }
 }
@@ -188,7 +193,7 @@ fn validate_shard_count(
     pin: &Pin,
     cores: usize,
 ) -> Result<NonZeroU16, ConfigError> {
-    let max = Config::SHARDS_MAX;
+    let max = ServeConfig::SHARDS_MAX;
     let default = match pin {
         Pin::Cores(list) => list.len(),
         // Leave a core for the OS, the reactor and local clients. Two shards that share two cores

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use tokio::sync::watch;
 
 use crate::admin::{Access, AdminHandle, Token};
-use crate::config::Config;
+use crate::config::ServeConfig;
 
 /// The token's file, if any, and the access policy of the running admin port.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub(super) struct AdminToken {
 }
 
 impl AdminToken {
-    pub(super) fn new(config: &Config, admin: &AdminHandle) -> Self {
+    pub(super) fn new(config: &ServeConfig, admin: &AdminHandle) -> Self {
         Self { file: config.admin_token.clone(), access: admin.access.clone() }
     }
 

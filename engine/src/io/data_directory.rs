@@ -12,7 +12,7 @@ use piccolo_wal::{Directory, DiskError, DiskSettings, WalLoader};
 use super::error::NodeError;
 use super::fs_directory::{FsDirectory, explain_permission_error};
 use super::pod::volume::finish_erasure;
-use crate::config::Config;
+use crate::config::ServeConfig;
 
 /// A locked directory that belongs to this node. Its WAL is not replayed yet.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(super) struct DataDirectory {
 
 impl DataDirectory {
     /// Locks the node's directory, if it has one.
-    pub(super) fn open(config: &Config) -> Result<Option<Self>, NodeError> {
+    pub(super) fn open(config: &ServeConfig) -> Result<Option<Self>, NodeError> {
         let (path, persistence) = match (&config.disk, &config.members_dir) {
             (Some(disk), _) => (&disk.path, Persistence::Keys),
             (None, Some(path)) => (path, Persistence::Members),
@@ -61,7 +61,7 @@ impl DataDirectory {
     /// Creates and locks the directory, and opens its WAL. Fails if it belongs to a node of another
     /// name, or if a `--members-dir` holds a WAL.
     fn lock_and_verify(
-        config: &Config,
+        config: &ServeConfig,
         path: &Path,
         persistence: Persistence,
     ) -> Result<Self, DiskError> {

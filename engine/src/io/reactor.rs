@@ -37,7 +37,7 @@ use super::signals::{Signals, StopSignal};
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
 use crate::admin::{Request, Requests, View};
-use crate::config::Config;
+use crate::config::ServeConfig;
 use crate::exposure::Exposure;
 use crate::tls::NodeTls;
 use acceptor::Acceptor;
@@ -137,7 +137,11 @@ pub(super) struct ReactorResources {
 impl Reactor {
     /// Registers the sockets, installs the signal handlers, and gives `node` the seeds that need no
     /// DNS lookup.
-    pub(super) fn new(config: &Config, mut node: Node, with: ReactorResources) -> io::Result<Self> {
+    pub(super) fn new(
+        config: &ServeConfig,
+        mut node: Node,
+        with: ReactorResources,
+    ) -> io::Result<Self> {
         let (registry, Sockets { listeners, gossip }) = (with.poll.registry(), with.sockets);
         let mut acceptor = Acceptor::new(
             listeners,

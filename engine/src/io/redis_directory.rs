@@ -28,17 +28,16 @@ use super::clock::wall_time;
 use super::data_directory::DataDirectory;
 use super::error::NodeError;
 use super::pod::volume::erase_directory;
-use crate::config::{Config, DumpLoader, RedisFiles, ServeConfig};
+use crate::config::{DumpLoader, RedisFiles, ServeConfig};
 
 /// Has the port of the last node that locked the directory.
 const PORT_FILE_NAME: &str = "port";
 
-/// Opens the node's directory, if it has one. With `files`, it may change the path in `config`.
+/// Opens the node's directory, if it has one. For `redis-server`, it may change the path in `config`.
 pub(super) fn open(
-    config: &mut Config,
-    files: Option<&(RedisFiles, DumpLoader)>,
+    config: &mut ServeConfig,
 ) -> Result<(Option<DataDirectory>, Option<PendingLoad>), NodeError> {
-    let Some(&(ref files, loader)) = files else {
+    let Some((ref files, loader)) = config.redis_files.clone() else {
         config.disk.as_ref().map_or(Ok(()), |disk| check_without_loader(&disk.path))?;
         return Ok((DataDirectory::open(config)?, None));
     };
@@ -66,7 +65,7 @@ pub(super) fn open(
 }
 
 fn open_in_dir(
-    config: &mut Config,
+    config: &mut ServeConfig,
     files: &RedisFiles,
     loader: DumpLoader,
 ) -> Result<(Option<DataDirectory>, Option<PendingLoad>), NodeError> {

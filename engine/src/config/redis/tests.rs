@@ -92,7 +92,7 @@ fn directives_become_flags() {
         ("slaveof a 1\nreplicaof NO ONE", "shards = 1"),
         ("piccolo-single-slot-databases none", r#"single-slot-databases = "none""#),
     ] {
-        let toml = translated(text).unwrap().given.to_toml(|_| true);
+        let toml = translated(text).unwrap().given.to_toml();
         assert!(toml.lines().any(|it| it == line), "{text} lacks {line}:\n{toml}");
     }
 }

@@ -8,7 +8,7 @@ use piccolo_gossip::WorkerName;
 
 use super::Pod;
 use super::policy::Identity;
-use crate::config::{Config, GivenSettings, Start};
+use crate::config::{ServeConfig, Start};
 use crate::io::NodeError;
 
 /// The settings that a running node can still adopt.
@@ -22,11 +22,8 @@ pub(super) struct LateSettings {
 
 impl Pod {
     /// With `--stateful-set`, finds this node's pod and completes `config`.
-    pub(in crate::io) fn discover(
-        config: &mut Config,
-        given: &GivenSettings,
-    ) -> Result<Option<Self>, NodeError> {
-        let label = given.zone_label.as_deref();
+    pub(in crate::io) fn discover(config: &mut ServeConfig) -> Result<Option<Self>, NodeError> {
+        let (given, label) = (&config.given, config.given.zone_label.clone());
         if label.is_some() && (given.stateful_set.is_none() || !config.zone.is_empty()) {
             return Err(NodeError::ZoneLabel);
         }
@@ -40,7 +37,7 @@ impl Pod {
             Start::Create => None,
         };
         let mut pod = Self { api, identity, expect, has_worker_flag, settings: None };
-        match pod.complete(config, label) {
+        match pod.complete(config, label.as_deref()) {
             // A restart must not depend on the control plane, but a wrong zone would move slots.
             Err(error @ ApiError::Unavailable(_)) if label.is_none() => {
                 tracing::warn!("{error}");
@@ -64,7 +61,7 @@ impl Pod {
         Ok((set.ordinals, own.machine))
     }
 
-    fn complete(&mut self, config: &mut Config, label: Option<&str>) -> Result<(), ApiError> {
+    fn complete(&mut self, config: &mut ServeConfig, label: Option<&str>) -> Result<(), ApiError> {
         let (ordinals, machine) = self.read_settings()?;
         if let Some(label) = label {
             let zone = self.api.machine_label(&machine, label)?.filter(|it| !it.is_empty());
@@ -85,7 +82,7 @@ impl Pod {
         founders.any(|it| it == self.identity.ordinal).then_some(count)
     }
 
-    fn plan_bootstrap(&self, config: &mut Config, ordinals: &Range<u32>) {
+    fn plan_bootstrap(&self, config: &mut ServeConfig, ordinals: &Range<u32>) {
         if let Start::Join { expect: Some(expect), .. } = &mut config.start {
             let count = self.expected_nodes(ordinals);
             (*expect, config.is_founder) = (count.unwrap_or(*expect), count.is_some());

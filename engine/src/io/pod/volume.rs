@@ -6,14 +6,14 @@ use std::io;
 use piccolo_core::node::Persistence;
 use piccolo_wal::{Directory, DiskError};
 
-use crate::config::Config;
+use crate::config::ServeConfig;
 use crate::io::{FsDirectory, NodeError};
 
 /// Exists while files are deleted, so that a crash leaves no partial WAL to replay.
 const MARKER_NAME: &str = "erasing";
 
 /// Deletes the node's files. Its threads must have closed the directory.
-pub(in crate::io) fn erase(config: &Config) -> Result<(), NodeError> {
+pub(in crate::io) fn erase(config: &ServeConfig) -> Result<(), NodeError> {
     let (path, persistence) = match (&config.disk, &config.members_dir) {
         (Some(disk), _) => (&disk.path, Persistence::Keys),
         (None, Some(path)) => (path, Persistence::Members),
