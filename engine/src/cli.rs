@@ -21,13 +21,13 @@ use piccolo_cli::QueryFlags;
 use piccolo_cli::backup::RestoreFlags;
 use piccolo_cli::config::ConfigFlags;
 use piccolo_cli::export::ExportFlags;
-use piccolo_cli::import::{ImportFlags, ImportModeFlags, ImportTlsFlags};
-use piccolo_cli::leave::{LeaveFlags, LeaveModeFlags};
+use piccolo_cli::import::ImportFlags;
+use piccolo_cli::leave::LeaveFlags;
 use piccolo_cli::locate::LocateFlags;
 use piccolo_cli::moves::MovesFlags;
 use piccolo_cli::recover::RecoverFlags;
 use piccolo_cli::remove::RemoveFlags;
-use piccolo_cli::status::{StatusFlags, StatusModeFlags};
+use piccolo_cli::status::StatusFlags;
 use piccolo_cli::top::TopFlags;
 use piccolo_program::manual::Manual;
 
@@ -55,23 +55,10 @@ pub(crate) enum CommandLine {
     /// While it runs, type `load` to start clients, and then `kill 2`, `cut 2`, `pause 2`, `heal`,
     /// `add` or `leave 3`. dev reports what the cluster did and what the clients saw. `help` lists
     /// all commands.
-    Dev {
-        #[command(flatten)]
-        flags: dev::DevFlags,
-        /// Serve only TLS, with a certificate from a throwaway authority; implies --no-proxy
-        #[arg(id = dev::TLS_FLAG, long)]
-        tls: bool,
-        #[command(flatten)]
-        mode: dev::ModeFlags,
-    },
+    Dev(dev::DevFlags),
     Call(piccolo_cli::call::CallArguments),
     /// Show the cluster's health (OK, DEGRADED or DOWN), and what to do first
-    Status {
-        #[command(flatten)]
-        flags: StatusFlags,
-        #[command(flatten)]
-        mode: StatusModeFlags,
-    },
+    Status(StatusFlags),
     /// Watch the throughput, latency, memory and connections of each node
     Top(TopFlags),
     /// List the members of the cluster
@@ -104,12 +91,7 @@ pub(crate) enum CommandLine {
     /// Refused if the other nodes would then use more than 90 % of their --max-memory for keys that
     /// they cannot evict. To remove several nodes, name them all in one command: their keys then
     /// migrate only once.
-    Leave {
-        #[command(flatten)]
-        flags: LeaveFlags,
-        #[command(flatten)]
-        mode: LeaveModeFlags,
-    },
+    Leave(LeaveFlags),
     /// Permanently remove a dead member, and free its name
     ///
     /// Slots that have no other replica are recreated empty: their keys are lost.
@@ -143,15 +125,7 @@ pub(crate) enum CommandLine {
     /// cut-over.
     ///
     /// To move to Redis, Valkey or another cluster, give Piccolo as the source.
-    #[command(mut_args = ImportModeFlags::make_source_optional)]
-    Import {
-        #[command(flatten)]
-        flags: ImportFlags,
-        #[command(flatten, next_help_heading = "Live migration")]
-        mode: ImportModeFlags,
-        #[command(flatten, next_help_heading = "TLS")]
-        tls: ImportTlsFlags,
-    },
+    Import(ImportFlags),
     /// Completions and man pages.
     #[command(flatten)]
     Manual(Manual),

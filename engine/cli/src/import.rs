@@ -28,11 +28,12 @@ use std::time::Duration;
 use clap::Args;
 
 pub use self::error::FollowError;
-pub use self::mode::ImportModeFlags;
+use self::mode::ModeFlags;
+pub use self::mode::run;
 use self::source::file::RdbFile;
 use self::source::server::SourceDeployment;
 use self::target_cluster::{ExistingKeys, Target};
-pub use self::tls::ImportTlsFlags;
+use self::tls::ImportTlsFlags;
 pub use crate::transfer::error::ImportError;
 use crate::transfer::remote::address::Address;
 pub use crate::transfer::remote::socket::RespSocket;
@@ -40,6 +41,7 @@ pub use crate::transfer::remote::socket::RespSocket;
 /// The flags of `piccolo import`. Clap does not validate the addresses, since its error would
 /// repeat their passwords.
 #[derive(Args, Debug, Clone)]
+#[command(mut_args = mode::make_source_optional)]
 pub struct ImportFlags {
     /// The file or server to import from.
     #[arg(
@@ -81,30 +83,17 @@ pub struct ImportFlags {
     /// Unexpected arguments after the source, such as a target without `--to`.
     #[arg(hide = true)]
     pub surplus: Vec<OsString>,
+    #[command(flatten, next_help_heading = "Live migration")]
+    mode: ModeFlags,
+    #[command(flatten, next_help_heading = "TLS")]
+    tls: ImportTlsFlags,
 }
 
-/// Copies the keys, with progress on standard error and a summary on `out`.
-///
-/// # Errors
-///
-/// If the source cannot be read to its end, if the target refuses the keys, or if some are
+/// Copies the keys, with progress on standard error and a summary on `out`. Fails if some are
 /// skipped, stale or already in the target, and `flags` do not allow that.
-pub fn run(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), ImportError> {
-    run_with_tls(flags, &ImportTlsFlags::default(), out)
-}
-
-/// As [`run`], with TLS files.
-///
-/// # Errors
-///
-/// As [`run`], or a TLS file is unusable.
-pub fn run_with_tls(
-    flags: &ImportFlags,
-    tls: &ImportTlsFlags,
-    out: &mut dyn Write,
-) -> Result<(), ImportError> {
+fn copy_once(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), ImportError> {
     let timeout = Duration::from_secs(flags.wait.into());
-    let (from, to) = parse_addresses(flags, tls)?;
+    let (from, to) = parse_addresses(flags)?;
     let database = from.as_ref().map_or(flags.database, |from| from.database);
     let existing = if flags.replace { ExistingKeys::Replace } else { ExistingKeys::Keep };
     let summary = if let Some(from) = from {
@@ -140,24 +129,18 @@ pub fn run_with_tls(
 }
 
 /// The source, unless it is a file, and the target. Each is one server.
-fn parse_addresses(
-    flags: &ImportFlags,
-    tls: &ImportTlsFlags,
-) -> Result<(Option<Address>, Address), ImportError> {
-    let (from, to) = parse_address_lists(flags, tls)?;
+fn parse_addresses(flags: &ImportFlags) -> Result<(Option<Address>, Address), ImportError> {
+    let (from, to) = parse_address_lists(flags)?;
     from.iter().chain([&to]).try_for_each(Address::check_is_one_node)?;
     Ok((from, to))
 }
 
-fn parse_address_lists(
-    flags: &ImportFlags,
-    tls: &ImportTlsFlags,
-) -> Result<(Option<Address>, Address), ImportError> {
+fn parse_address_lists(flags: &ImportFlags) -> Result<(Option<Address>, Address), ImportError> {
     if !flags.surplus.is_empty() {
         return Err(ImportError::Usage("give one source, and name the target with --to"));
     }
     let mut to = Address::parse_target(&flags.to)?;
     let mut from = Address::parse_source(&flags.source, flags.database)?;
-    tls.apply(from.as_mut(), &mut to)?;
+    flags.tls.apply(from.as_mut(), &mut to)?;
     Ok((from, to))
 }

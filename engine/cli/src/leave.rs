@@ -9,7 +9,7 @@ mod target;
 
 use std::io::Write;
 
-use clap::{Arg, Args, Command};
+use clap::Args;
 use piccolo_admin_api::forecast::LeaveForecast;
 use piccolo_text::plural::{join_names, names_phrase};
 use serde_json::json;
@@ -36,94 +36,72 @@ pub struct LeaveFlags {
     /// Skip the confirmation prompt, which appears on a terminal unless a node is given
     #[arg(long)]
     pub yes: bool,
-}
-
-/// The further arguments of `piccolo leave`: [`LeaveFlags`] is released, and cannot get fields.
-#[derive(Args, Debug, Clone, Default)]
-pub struct LeaveModeFlags {
     /// Names of the members that should leave together; or their admin addresses, without --admin
     #[arg(value_name = "NAME|ADDR", value_parser = target::parse)]
-    nodes: Vec<String>,
+    pub nodes: Vec<String>,
     /// Start even if the other nodes lack room; slots that do not fit stay until there is room
     #[arg(long)]
-    force: bool,
+    pub force: bool,
     /// Migrate without yielding to clients, because the machine ends soon
     #[arg(long)]
-    urgent: bool,
+    pub urgent: bool,
     /// Only show how full the other nodes would be; exit with 1 if the leave would be refused
     #[arg(long)]
-    dry_run: bool,
+    pub dry_run: bool,
     /// Cancel a leave: the node stays a member, and its slots migrate back
     #[arg(long, conflicts_with_all = ["force", "urgent", "dry_run"])]
-    cancel: bool,
+    pub cancel: bool,
 }
 
-/// Asks the node to leave, and waits until it has left.
+/// Asks the nodes to leave, and waits until they have left.
 ///
 /// # Errors
 ///
-/// If the node is unreachable or refuses, if it has not left in time, if it exited before its leave
+/// If a node is unreachable or refuses, if it has not left in time, if it exited before its leave
 /// was complete, or if the output cannot be written.
 pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
-    LeaveModeFlags::default().run(flags, out)
+    let (targets, output) = (target::resolve(&flags.nodes, &flags.ask.admin)?, flags.ask.output);
+    if flags.cancel {
+        return cancel(targets, output, out);
+    }
+    let mut leavers = group::find(targets)?;
+    let names = names_of(leavers.iter());
+    let gone = names_of(leavers.iter().filter(|it| it.has_left));
+    leavers.retain(|it| !it.has_left);
+    if output == Output::Table && !gone.is_empty() {
+        let text = names_phrase(&gone, "has left already", "have left already");
+        writeln!(out, "{text}").map_err(CliError::Output)?;
+    }
+    match (leavers.is_empty(), flags.dry_run) {
+        (true, true) => output.write(out, &LeaveForecast::default(), |_| Ok(())),
+        (true, false) => output.write(out, &json!({ "left": names, "warnings": [] }), |_| Ok(())),
+        (false, true) => flags.show_forecast(&leavers, output, out),
+        (false, false) => flags.leave(leavers, &names, out),
+    }
 }
 
-impl LeaveModeFlags {
-    /// The arguments, to add to a command.
-    pub fn arguments() -> Vec<Arg> {
-        Self::augment_args(Command::new("leave")).get_arguments().cloned().collect()
-    }
-
-    /// Runs the command in this mode.
-    ///
-    /// # Errors
-    ///
-    /// As [`run`], for any of the nodes.
-    pub fn run(&self, flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
-        let (targets, output) = (target::resolve(&self.nodes, &flags.ask.admin)?, flags.ask.output);
-        if self.cancel {
-            return cancel(targets, output, out);
-        }
-        let mut leavers = group::find(targets)?;
-        let names = names_of(leavers.iter());
-        let gone = names_of(leavers.iter().filter(|it| it.has_left));
-        leavers.retain(|it| !it.has_left);
-        if output == Output::Table && !gone.is_empty() {
-            let text = names_phrase(&gone, "has left already", "have left already");
-            writeln!(out, "{text}").map_err(CliError::Output)?;
-        }
-        match (leavers.is_empty(), self.dry_run) {
-            (true, true) => output.write(out, &LeaveForecast::default(), |_| Ok(())),
-            (true, false) => {
-                output.write(out, &json!({ "left": names, "warnings": [] }), |_| Ok(()))
-            }
-            (false, true) => self.show_forecast(&leavers, output, out),
-            (false, false) => self.leave(leavers, &names, flags, out),
-        }
-    }
-
+impl LeaveFlags {
     /// `all_names` includes the members that have left already.
     fn leave(
         &self,
         leavers: Vec<Leaver>,
         all_names: &[String],
-        flags: &LeaveFlags,
         out: &mut dyn Write,
     ) -> Result<(), CliError> {
-        let (warnings, output) = (self.check(&leavers)?, flags.ask.output);
+        let (warnings, output) = (self.check(&leavers)?, self.ask.output);
         if output == Output::Table {
             forecast::draw_warnings(&warnings, out).map_err(CliError::Output)?;
         }
         let names = names_of(leavers.iter());
-        let is_explicit = !self.nodes.is_empty() || flags.ask.admin.are_on_command_line();
-        if !flags.yes && !is_explicit && terminal::is_interactive(output) {
-            let (name, address) = (&names[0], flags.ask.admin.current_address());
+        let is_explicit = !self.nodes.is_empty() || self.ask.admin.are_on_command_line();
+        if !self.yes && !is_explicit && terminal::is_interactive(output) {
+            let (name, address) = (&names[0], self.ask.admin.current_address());
             let question = format!("Permanently remove {name} (at {address}) from its cluster?");
             terminal::confirm(&question, &mut std::io::stdin().lock(), out)?;
         }
         // A part of a group that fits may not fit, such as half of a zone.
         let options = StartOptions { force: self.force || names.len() > 1, urgent: self.urgent };
-        group::leave(leavers, options, flags, out)?;
+        group::leave(leavers, options, self, out)?;
         let text = names_phrase(&names, "has left", "have left");
         let left = if self.nodes.is_empty() { json!(names[0]) } else { json!(all_names) };
         let json = json!({ "left": left, "warnings": warnings });

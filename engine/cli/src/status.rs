@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use clap::Args;
 use piccolo_admin_api::changes::DetailedMember;
 use piccolo_admin_api::health::HeldReplicas;
 use piccolo_admin_api::leaders::HandoverReason;
@@ -41,67 +41,15 @@ pub struct StatusFlags {
     /// Exit with 0 for OK, 3 for DEGRADED, 4 for DOWN (1 if the query fails)
     #[arg(long)]
     pub check: bool,
-}
-
-/// The further flags of `piccolo status`: [`StatusFlags`] is released, and cannot get fields.
-#[derive(Args, Debug, Clone, Default)]
-pub struct StatusModeFlags {
     /// Show every line, and every member of a large cluster
     #[arg(long)]
-    all: bool,
+    pub all: bool,
     /// First wait up to this long for the cluster to be OK
     #[arg(long, value_name = "SECONDS", value_parser = whole::<u64>("seconds, such as 120"))]
-    wait: Option<u64>,
+    pub wait: Option<u64>,
     /// Only ask whether this node can serve clients, and exit with 1 if it cannot
     #[arg(long, conflicts_with_all = ["all", "wait", "check", "output"])]
-    serving: bool,
-}
-
-impl StatusModeFlags {
-    /// Runs the command in this mode.
-    ///
-    /// # Errors
-    ///
-    /// As [`run`].
-    pub fn run(
-        &self,
-        flags: &StatusFlags,
-        colored: bool,
-        out: &mut dyn Write,
-    ) -> Result<u8, CliError> {
-        if self.serving {
-            http::fetch::<IgnoredAny>(&flags.ask.admin, SERVING_PROBE_PATH)?;
-            return writeln!(out, "serving").map(|()| 0).map_err(CliError::Output);
-        }
-        let deadline = Deadline::after(Duration::from_secs(self.wait.unwrap_or(0)));
-        let (overview, output) = (fetch_until_ok(&flags.ask, deadline)?, flags.ask.output);
-        let written = output.write(out, &overview, |out| draw(&overview, self.all, colored, out));
-        // A closed pipe must not hide the exit code of `--check`.
-        match overview.verdict.state {
-            Grade::Degraded if flags.check => Ok(3),
-            Grade::Down if flags.check => Ok(4),
-            _ => written.map(|()| 0),
-        }
-    }
-}
-
-/// The flags of [`StatusModeFlags`].
-pub fn added_arguments() -> Vec<Arg> {
-    StatusModeFlags::augment_args(Command::new("status")).get_arguments().cloned().collect()
-}
-
-/// As [`run`], with the `matches` of a command that has the [`added_arguments`].
-///
-/// # Errors
-///
-/// As [`run`].
-pub fn run_with_added(
-    flags: &StatusFlags,
-    matches: &ArgMatches,
-    colored: bool,
-    out: &mut dyn Write,
-) -> Result<u8, CliError> {
-    StatusModeFlags::from_arg_matches(matches).unwrap_or_default().run(flags, colored, out)
+    pub serving: bool,
 }
 
 /// Queries a node, prints the status, and returns the exit code.
@@ -110,7 +58,19 @@ pub fn run_with_added(
 ///
 /// If a request fails, or the output cannot be written.
 pub fn run(flags: &StatusFlags, colored: bool, out: &mut dyn Write) -> Result<u8, CliError> {
-    StatusModeFlags::default().run(flags, colored, out)
+    if flags.serving {
+        http::fetch::<IgnoredAny>(&flags.ask.admin, SERVING_PROBE_PATH)?;
+        return writeln!(out, "serving").map(|()| 0).map_err(CliError::Output);
+    }
+    let deadline = Deadline::after(Duration::from_secs(flags.wait.unwrap_or(0)));
+    let (overview, output) = (fetch_until_ok(&flags.ask, deadline)?, flags.ask.output);
+    let written = output.write(out, &overview, |out| draw(&overview, flags.all, colored, out));
+    // A closed pipe must not hide the exit code of `--check`.
+    match overview.verdict.state {
+        Grade::Degraded if flags.check => Ok(3),
+        Grade::Down if flags.check => Ok(4),
+        _ => written.map(|()| 0),
+    }
 }
 
 /// The first overview that is OK, or else the outcome at the deadline.

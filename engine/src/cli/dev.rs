@@ -47,7 +47,6 @@ use self::process::{Child, ProcessGroup};
 use self::proxy::Proxy;
 use self::startup::Interruption;
 use self::supervisor::Supervisor;
-use self::transport::Transport;
 use crate::config::Pin;
 
 /// Maximum number of nodes: more would show nothing new, and each takes four ports.
@@ -59,10 +58,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum of `--shards`, as the type that clap's range needs.
 const SHARDS_MAX: i64 = crate::config::ServeConfig::SHARDS_MAX as i64;
-
-/// The id of `--tls`. It is no field of [`DevFlags`], which users of the released library may build
-/// with a literal.
-pub const TLS_FLAG: &str = "tls";
 
 /// The flags of `piccolo dev`.
 #[derive(Args, Debug, Clone)]
@@ -91,20 +86,18 @@ pub struct DevFlags {
     /// Log level of the nodes: off, error, warn, info, debug or trace
     #[arg(long, value_name = "LEVEL", default_value = "warn", value_parser = level)]
     pub log_level: LevelFilter,
-}
-
-/// The further flags of `piccolo dev`: [`DevFlags`] is released, and cannot get fields.
-#[derive(Args, Debug, Clone, Default)]
-pub(crate) struct ModeFlags {
+    /// Serve only TLS, with a certificate from a throwaway authority; implies --no-proxy
+    #[arg(long)]
+    pub tls: bool,
     /// Run a cache: one replica of each key, and a crash costs only misses
     #[arg(long, conflicts_with = "data_dir")]
-    cache: bool,
+    pub cache: bool,
     /// Let the leaders gather on one node if that saves round trips, as `serve` does
     #[arg(long)]
-    gather_leaders: bool,
+    pub gather_leaders: bool,
     /// Connect the nodes directly, for benchmarks; `cut` needs the proxy between them
     #[arg(long)]
-    no_proxy: bool,
+    pub no_proxy: bool,
 }
 
 /// The processes of a cluster. Call [`Cluster::stop`] after reporting the outcome of
@@ -143,23 +136,6 @@ impl Cluster {
             proxy: None,
             cuts: Cuts::default(),
         })
-    }
-
-    /// As [`Cluster::of`], for a cluster that serves only TLS.
-    ///
-    /// # Errors
-    ///
-    /// As [`Cluster::of`].
-    pub fn with_tls(flags: DevFlags) -> Result<Self, CliError> {
-        let mut cluster = Self::of(flags)?;
-        let what = "write a certificate to the temporary directory (TMPDIR)";
-        cluster.planner.transport = Transport::tls(&cluster.planner.scratch.path)
-            .map_err(|error| CliError::System { what, error })?;
-        Ok(cluster)
-    }
-
-    pub(super) fn set_mode(&mut self, mode: ModeFlags) {
-        self.planner.mode = mode;
     }
 
     /// Starts the nodes and supervises them until a signal arrives or no node is left. Nodes may

@@ -55,10 +55,10 @@ fn dispatch(out: &mut Stdout) -> Result<ExitCode, Failure> {
     match CommandLine::from_arg_matches(&matches)? {
         CommandLine::Serve(arguments) => return serve(*arguments, out),
         CommandLine::RedisServer { arguments } => return Ok(redis_server::run(&arguments)),
-        CommandLine::Dev { flags, tls, mode } => return run_dev_cluster(flags, tls, mode, out),
+        CommandLine::Dev(flags) => return run_dev_cluster(flags, out),
         CommandLine::Call(arguments) => return Ok(piccolo_cli::call::run(arguments)),
-        CommandLine::Status { flags, mode } => {
-            return Ok(mode.run(&flags, terminal::is_colored(), out)?.into());
+        CommandLine::Status(flags) => {
+            return Ok(piccolo_cli::status::run(&flags, terminal::is_colored(), out)?.into());
         }
         CommandLine::Top(flags) => piccolo_cli::top::run(&flags, terminal::supports_ansi(), out)?,
         CommandLine::Members(flags) => piccolo_cli::members::run(&flags, out)?,
@@ -68,11 +68,11 @@ fn dispatch(out: &mut Stdout) -> Result<ExitCode, Failure> {
         CommandLine::Moves(flags) => piccolo_cli::moves::run(&flags, out)?,
         CommandLine::Backup => back_up(&matches, out)?,
         CommandLine::Restore(flags) => piccolo_cli::backup::restore(&flags, out)?,
-        CommandLine::Leave { flags, mode } => mode.run(&flags, out)?,
+        CommandLine::Leave(flags) => piccolo_cli::leave::run(&flags, out)?,
         CommandLine::Remove(flags) => piccolo_cli::remove::run(&flags, out)?,
         CommandLine::Recover(flags) => piccolo_cli::recover::run(&flags, out)?,
         CommandLine::Export(flags) => piccolo_cli::export::run(&flags, out)?,
-        CommandLine::Import { flags, mode, tls } => mode.run(&flags, &tls, out)?,
+        CommandLine::Import(flags) => piccolo_cli::import::run(&flags, out)?,
         CommandLine::Manual(manual) => return Ok(manual.run(CommandLine::command())),
     }
     Ok(ExitCode::SUCCESS)
@@ -87,14 +87,8 @@ fn back_up(matches: &ArgMatches, out: &mut Stdout) -> Result<(), Failure> {
     Ok(backup::run(&FromArgMatches::from_arg_matches(flags)?, out)?)
 }
 
-fn run_dev_cluster(
-    flags: dev::DevFlags,
-    tls: bool,
-    mode: dev::ModeFlags,
-    out: &mut Stdout,
-) -> Result<ExitCode, Failure> {
-    let mut cluster = if tls { dev::Cluster::with_tls(flags) } else { dev::Cluster::of(flags) }?;
-    cluster.set_mode(mode);
+fn run_dev_cluster(flags: dev::DevFlags, out: &mut Stdout) -> Result<ExitCode, Failure> {
+    let mut cluster = dev::Cluster::of(flags)?;
     // Print the error first: stopping the nodes can take a while.
     let code = report(cluster.run(out));
     cluster.stop(out);

@@ -32,6 +32,11 @@ fn query_flags(admin: &str, output: Output) -> QueryFlags {
     QueryFlags { admin: Nodes::at(admin), output }
 }
 
+fn leave_flags(ask: QueryFlags, wait: u64) -> LeaveFlags {
+    let (force, urgent, dry_run, cancel) = Default::default();
+    LeaveFlags { ask, wait, yes: true, nodes: Vec::new(), force, urgent, dry_run, cancel }
+}
+
 fn status() -> Status {
     let member = |name: &str, client: &str| MemberStatus {
         name: name.into(),
@@ -131,7 +136,7 @@ fn of_several_nodes_one_that_answers_is_asked_but_none_is_picked_to_leave() {
         output: Output::Table,
     };
     assert!(shown(|out| members::run(&after_closed_address(&address), out)).contains("anna"));
-    let flags = LeaveFlags { ask: after_closed_address(&address), wait: 0, yes: false };
+    let flags = leave_flags(after_closed_address(&address), 0);
     assert_eq!(piccolo_cli::leave::run(&flags, &mut Vec::new()).unwrap_err().exit_code(), 2);
     http::post(&flags.ask.admin, "/v1/cluster/moves/pause", http::REQUEST_TIMEOUT).unwrap();
     assert_eq!([requests.pop(), requests.pop()], [Some(Request::PauseMoves(true)), None]);
@@ -335,7 +340,7 @@ fn leaving_is_watched_until_the_node_has_gone() {
             }
             handle.stop();
         });
-        let flags = LeaveFlags { ask: query_flags(&address, Output::Table), wait: 60, yes: false };
+        let flags = leave_flags(query_flags(&address, Output::Table), 60);
         let mut out = Vec::new();
         let result = piccolo_cli::leave::run(&flags, &mut out).map_err(|error| error.to_string());
         let text = String::from_utf8(out).unwrap();
@@ -348,7 +353,7 @@ fn leaving_is_watched_until_the_node_has_gone() {
 #[test]
 fn leaving_that_takes_longer_says_how_far_it_is() {
     let (address, _handle, _requests) = node(status());
-    let flags = LeaveFlags { ask: query_flags(&address, Output::Json), wait: 0, yes: false };
+    let flags = leave_flags(query_flags(&address, Output::Json), 0);
     let error = piccolo_cli::leave::run(&flags, &mut Vec::new()).unwrap_err();
     assert_eq!(
         error.to_string(),

@@ -3,20 +3,17 @@
 use std::io::Write;
 use std::time::Duration;
 
-use clap::{Arg, Args, Command, ValueEnum};
+use clap::{Arg, Args, ValueEnum};
 
 use super::error::FollowError;
 use super::sides::{Databases, Sides};
 use super::{
-    ImportFlags, ImportTlsFlags, follow, follow_piccolo, parse_address_lists, parse_addresses,
-    run_with_tls, verify,
+    ImportFlags, copy_once, follow, follow_piccolo, parse_address_lists, parse_addresses, verify,
 };
 use crate::transfer::error::ImportError;
 
-/// They are no fields of [`ImportFlags`], which users of the released library may build with a
-/// literal.
-#[derive(Args, Debug, Clone, Default)]
-pub struct ImportModeFlags {
+#[derive(Args, Debug, Clone)]
+pub(super) struct ModeFlags {
     /// Copy the source's writes too, until the cut-over: Ctrl-C starts it for Redis, and
     /// `CONFIG SET read-only yes` for Piccolo
     #[arg(long)]
@@ -43,83 +40,66 @@ enum Droppable {
     ContentTypes,
 }
 
-impl ImportModeFlags {
-    /// The flags, to add to a command.
-    pub fn arguments() -> Vec<Arg> {
-        let command = Self::augment_args(Command::new("import"));
-        command.get_arguments().map(|flag| flag.clone().help_heading("Live migration")).collect()
+/// Lets `--restore-ttls` omit the source, which is then empty.
+pub(super) fn make_source_optional(argument: Arg) -> Arg {
+    if argument.get_id() != "source" {
+        return argument;
     }
+    let flag = "restore_ttls";
+    argument.required(false).required_unless_present(flag).default_value_if(flag, "true", "")
+}
 
-    /// For [`Command::mut_args`]: lets `--restore-ttls` omit the source, which is then empty.
-    pub fn make_source_optional(argument: Arg) -> Arg {
-        if argument.get_id() != "source" {
-            return argument;
-        }
-        let flag = "restore_ttls";
-        argument.required(false).required_unless_present(flag).default_value_if(flag, "true", "")
+/// Runs the import. `--follow` handles `SIGINT`, `SIGTERM` and `SIGHUP` for the
+/// rest of the process.
+///
+/// # Errors
+///
+/// If the source cannot be read to its end, the target refuses the keys, some are left out without
+/// permission, the cut-over is not safe, or the two sides differ.
+pub fn run(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), FollowError> {
+    let mode = &flags.mode;
+    let usage = |why| Err(ImportError::Usage(why).into());
+    if !(mode.follow || mode.verify || mode.restore_ttls) {
+        return Ok(copy_once(flags, out)?);
     }
-
-    /// Runs the import in this mode. `--follow` handles `SIGINT`, `SIGTERM` and `SIGHUP` for the
-    /// rest of the process.
-    ///
-    /// # Errors
-    ///
-    /// As [`run_with_tls`]; also if the cut-over is not safe, or the two sides differ.
-    pub fn run(
-        &self,
-        flags: &ImportFlags,
-        tls: &ImportTlsFlags,
-        out: &mut dyn Write,
-    ) -> Result<(), FollowError> {
-        let usage = |why| Err(ImportError::Usage(why).into());
-        if !(self.follow || self.verify || self.restore_ttls) {
-            return Ok(run_with_tls(flags, tls, out)?);
+    if flags.partial {
+        return usage("--partial is only for a single copy, without --follow or --verify");
+    }
+    if flags.replace || flags.keep_existing {
+        return usage("--replace and --keep-existing are only for a single copy");
+    }
+    if mode.restore_ttls {
+        return restore_ttls(flags, out);
+    }
+    let (Some(source), target) = parse_address_lists(flags)? else {
+        return usage("--follow and --verify need a redis:// source");
+    };
+    if mode.verify && flags.allow_stale {
+        return usage("--verify needs a source without writers, so it excludes --allow-stale");
+    }
+    let sides = Sides { source, target, timeout: Duration::from_secs(flags.wait.into()) };
+    let verifies = !mode.no_verify && !flags.allow_stale;
+    if mode.follow && follow_piccolo::applies(&sides)? {
+        if flags.allow_stale {
+            return usage("a Piccolo source is read-only at the cut-over: remove --allow-stale");
         }
-        if flags.partial {
-            return usage("--partial is only for a single copy, without --follow or --verify");
-        }
-        if flags.replace || flags.keep_existing {
-            return usage("--replace and --keep-existing are only for a single copy");
-        }
-        if self.restore_ttls {
-            return restore_ttls(flags, tls, out);
-        }
-        let (Some(source), target) = parse_address_lists(flags, tls)? else {
-            return usage("--follow and --verify need a redis:// source");
-        };
-        if self.verify && flags.allow_stale {
-            return usage("--verify needs a source without writers, so it excludes --allow-stale");
-        }
-        let sides = Sides { source, target, timeout: Duration::from_secs(flags.wait.into()) };
-        let verifies = !self.no_verify && !flags.allow_stale;
-        if self.follow && follow_piccolo::applies(&sides)? {
-            if flags.allow_stale {
-                return usage(
-                    "a Piccolo source is read-only at the cut-over: remove --allow-stale",
-                );
-            }
-            let drops_content_types = self.drop == Some(Droppable::ContentTypes);
-            let options = follow_piccolo::Options { verifies, drops_content_types };
-            return follow_piccolo::run(&sides, options, out);
-        }
-        sides.source.check_is_one_node()?;
-        sides.target.check_is_one_node()?;
-        if self.follow {
-            let (link, allows_stale) = (self.link.clone(), flags.allow_stale);
-            follow::run(&sides, &follow::Options { link, allows_stale, verifies }, out)
-        } else {
-            verify::run(&sides, out, &|| false)
-        }
+        let drops_content_types = mode.drop == Some(Droppable::ContentTypes);
+        let options = follow_piccolo::Options { verifies, drops_content_types };
+        return follow_piccolo::run(&sides, options, out);
+    }
+    sides.source.check_is_one_node()?;
+    sides.target.check_is_one_node()?;
+    if mode.follow {
+        let (link, allows_stale) = (mode.link.clone(), flags.allow_stale);
+        follow::run(&sides, &follow::Options { link, allows_stale, verifies }, out)
+    } else {
+        verify::run(&sides, out, &|| false)
     }
 }
 
 /// Contacts only the target. A source, if there is one, may select the database.
-fn restore_ttls(
-    flags: &ImportFlags,
-    tls: &ImportTlsFlags,
-    out: &mut dyn Write,
-) -> Result<(), FollowError> {
-    let (source, target) = parse_addresses(flags, tls)?;
+fn restore_ttls(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), FollowError> {
+    let (source, target) = parse_addresses(flags)?;
     let source = match source {
         Some(source) => source,
         None if flags.source.is_empty() && flags.database.is_none() => target.clone(),

@@ -3,17 +3,16 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use clap::{Arg, Args, Command};
+use clap::Args;
 use piccolo_tls::{Credentials, Files, host_of};
 
 use crate::tls::TlsFlags;
 use crate::transfer::error::ImportError;
 use crate::transfer::remote::address::Address;
 
-/// The TLS flags of `piccolo import`. They are no fields of [`ImportFlags`](super::ImportFlags),
-/// which users of the released library may build with a literal.
-#[derive(Args, Debug, Clone, Default)]
-pub struct ImportTlsFlags {
+/// The TLS flags of `piccolo import`.
+#[derive(Args, Debug, Clone)]
+pub(super) struct ImportTlsFlags {
     #[command(flatten)]
     common: TlsFlags,
     /// As --tls-ca, for the source; with any --source-tls flag, the source ignores the --tls flags
@@ -28,12 +27,6 @@ pub struct ImportTlsFlags {
 }
 
 impl ImportTlsFlags {
-    /// The flags, to add to a command.
-    pub fn arguments() -> Vec<Arg> {
-        let command = Self::augment_args(Command::new("import"));
-        command.get_arguments().map(|flag| flag.clone().help_heading("TLS")).collect()
-    }
-
     /// Gives each side that uses TLS its configuration. A target without a scheme uses TLS if there
     /// are files that the source does not use, and is ambiguous if the source uses them.
     pub(super) fn apply(

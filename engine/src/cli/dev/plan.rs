@@ -10,7 +10,7 @@ use piccolo_text::shell::quoted;
 use super::ports::{Ports, loopback_address};
 use super::scratch::Scratch;
 use super::transport::Transport;
-use super::{DevFlags, ModeFlags, node};
+use super::{DevFlags, node};
 
 /// The program that serves REST.
 pub(super) const REST_GATEWAY_PROGRAM: &str = "cerializer";
@@ -32,7 +32,6 @@ pub(super) struct ProcessPlan {
 pub(super) struct CommandLineBuilder {
     pub(super) flags: DevFlags,
     pub(super) transport: Transport,
-    pub(super) mode: ModeFlags,
     /// Has the certificate, and without `--data-dir` the directories of the nodes.
     pub(super) scratch: Scratch,
     /// The path of the running `piccolo` executable. Looked up once: the kernel no longer names a
@@ -49,20 +48,17 @@ impl CommandLineBuilder {
         let program_as_typed_in_shell = program_name_for_shell(&program);
         let what = "write to the temporary directory (TMPDIR)";
         let scratch = Scratch::create().map_err(|error| CliError::System { what, error })?;
-        Ok(Self {
-            flags,
-            scratch,
-            transport: Transport::default(),
-            mode: ModeFlags::default(),
-            program,
-            program_as_typed_in_shell,
-        })
+        let what = "write a certificate to the temporary directory (TMPDIR)";
+        let transport = flags.tls.then(|| Transport::tls(&scratch.path)).transpose();
+        let transport =
+            transport.map_err(|error| CliError::System { what, error })?.unwrap_or_default();
+        Ok(Self { flags, transport, scratch, program, program_as_typed_in_shell })
     }
 
     /// Whether the nodes reach each other through the proxy. With TLS, the proxy could not read
     /// which node has opened a link.
     pub(super) fn has_proxy(&self) -> bool {
-        !self.mode.no_proxy && !self.transport.is_tls()
+        !self.flags.no_proxy && !self.transport.is_tls()
     }
 
     /// The process for the node of that index, which listens for peers at `peer`. Without `seeds`
@@ -133,10 +129,10 @@ impl CommandLineBuilder {
         } else {
             set("--join", with_commas(seeds.iter().copied()));
         }
-        if !self.mode.gather_leaders {
+        if !self.flags.gather_leaders {
             arguments.extend(["--leader-placement", "spread"].map(OsString::from));
         }
-        if self.mode.cache {
+        if self.flags.cache {
             arguments.extend(["--cache", "--max-memory", CACHE_MEMORY].map(OsString::from));
         }
         if let Some(path) = self.node_data_directory(index) {

@@ -341,7 +341,7 @@ impl<'a> Supervisor<'a> {
             let up = cluster.node_names_where(|node| cluster.is_reachable(node));
             let down = cluster.node_names_where(|it| !cluster.is_reachable(it) && is_member(it));
             if is_crash && !up.is_empty() {
-                self.print(&text::describe_crash_effect(&up, &down, cluster.planner.mode.cache));
+                self.print(&text::describe_crash_effect(&up, &down, cluster.planner.flags.cache));
             }
             self.begin_outage(is_crash.then_some(index));
         }

@@ -42,7 +42,7 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
     }
     let admin_line = |command| cluster.planner.admin_command_line(command, first.admin());
     put!(text, "  {}", admin_line("status"));
-    if cluster.planner.mode.cache {
+    if cluster.planner.flags.cache {
         put!(
             text,
             "This is a cache, and each node evicts at {CACHE_MEMORY}. To change that limit:"

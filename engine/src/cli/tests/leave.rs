@@ -1,10 +1,10 @@
-use clap::{CommandFactory, FromArgMatches, Parser};
+use clap::Parser;
 use piccolo_admin_api::Status;
 use piccolo_admin_api::status::LeaveProgress;
-use piccolo_cli::leave::{LeaveFlags, LeaveModeFlags, run};
+use piccolo_cli::leave::run;
 use piccolo_cli::{Output, http};
 
-use super::{HANG_GUARD, changing_node, node, query_flags, status};
+use super::{HANG_GUARD, changing_node, leave_flags, node, query_flags, status};
 use crate::admin::Request;
 use crate::admin::forecast::tests::cluster;
 use crate::cli::CommandLine;
@@ -32,7 +32,7 @@ fn result_of(last: Option<LeaveProgress>) -> Result<(), String> {
         handle.stop();
         None
     });
-    let flags = LeaveFlags { ask: query_flags(&address, Output::Table), wait: u64::MAX, yes: true };
+    let flags = leave_flags(query_flags(&address, Output::Table), u64::MAX);
     let mut out = Vec::new();
     let result = run(&flags, &mut out);
     reactor.join().unwrap();
@@ -68,19 +68,16 @@ fn only_a_complete_leave_is_a_success() {
 
 #[test]
 fn the_command_waits_without_a_limit_by_default() {
-    let CommandLine::Leave { flags, .. } = CommandLine::parse_from(["piccolo", "leave"]) else {
-        panic!()
-    };
+    let CommandLine::Leave(flags) = CommandLine::parse_from(["piccolo", "leave"]) else { panic!() };
     assert_eq!(flags.wait, u64::MAX);
 }
 
 /// Runs `piccolo leave` with these arguments. Returns its error, or else its output.
 fn leave(arguments: &str) -> Result<String, String> {
     let words = ["piccolo", "leave"].into_iter().chain(arguments.split(' '));
-    let matches = CommandLine::command().get_matches_from(words);
-    let matches = matches.subcommand().unwrap().1;
-    let (flags, mut out) = (LeaveFlags::from_arg_matches(matches).unwrap(), Vec::new());
-    let result = LeaveModeFlags::from_arg_matches(matches).unwrap().run(&flags, &mut out);
+    let CommandLine::Leave(flags) = CommandLine::parse_from(words) else { panic!() };
+    let mut out = Vec::new();
+    let result = run(&flags, &mut out);
     result.map(|()| String::from_utf8(out).unwrap()).map_err(|error| error.to_string())
 }
 

@@ -14,11 +14,15 @@ use super::{changing_node, healthy, node, query_flags, shown, unreplicated};
 use crate::admin::Diagnostics;
 use crate::admin::forecast::tests::cluster;
 
+fn status_flags(admin: &str, output: Output, check: bool) -> StatusFlags {
+    StatusFlags { ask: query_flags(admin, output), check, all: false, wait: None, serving: false }
+}
+
 /// The exit code and the text.
 fn run_status(status: Status, output: Output, check: bool, colored: bool) -> (u8, String) {
     let (address, _handle, _requests) = node(status);
     let mut out = Vec::new();
-    let code = run(&StatusFlags { ask: query_flags(&address, output), check }, colored, &mut out);
+    let code = run(&status_flags(&address, output, check), colored, &mut out);
     (code.unwrap(), String::from_utf8(out).unwrap().replace(&address, "ADDR"))
 }
 
@@ -88,7 +92,7 @@ fn the_first_line_names_the_risks_that_the_state_does_not_show() {
         change(&mut status, &mut diagnostics);
         let (address, _handle, _requests, view) = changing_node(status);
         view.publish_diagnostics(diagnostics);
-        let flags = StatusFlags { ask: query_flags(&address, Output::Table), check: true };
+        let flags = status_flags(&address, Output::Table, true);
         let mut out = Vec::new();
         let code = run(&flags, false, &mut out).unwrap();
         format!("{code} {}", String::from_utf8(out).unwrap().lines().next().unwrap())
@@ -393,7 +397,7 @@ fn cache_text(status: Status, active_nodes: usize, awaited: &[&str]) -> String {
     let active = CacheStatus { is_active: true, has_lease: true, ..CacheStatus::default() };
     let cache = Some(CacheStatus { active_nodes, awaited, ..active });
     view.publish_diagnostics(Diagnostics { cache, ..Diagnostics::default() });
-    let flags = StatusFlags { ask: query_flags(&address, Output::Table), check: false };
+    let flags = status_flags(&address, Output::Table, false);
     shown(|out| run(&flags, false, out).map(drop))
 }
 
@@ -451,7 +455,7 @@ fn text_with(
     change(&mut status, &mut diagnostics);
     let (address, _handle, _requests, view) = changing_node(status);
     view.publish_diagnostics(diagnostics);
-    let flags = StatusFlags { ask: query_flags(&address, Output::Table), check: false };
+    let flags = status_flags(&address, Output::Table, false);
     shown(|out| run(&flags, false, out).map(drop)).replace(&address, "ADDR")
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct Address {
     pub(crate) database: Option<u64>,
     /// `None` without a scheme.
     pub(crate) is_tls_scheme: Option<bool>,
-    /// Set by [`ImportTlsFlags`](crate::import::ImportTlsFlags).
+    /// Set from the TLS flags.
     pub(crate) tls: Option<Arc<ClientConfig>>,
     /// Replaces `host_and_port`.
     pub(crate) connector: Option<Connector>,
