@@ -54,13 +54,13 @@ impl Forecast<'_> {
         let nodes = topology.zones.values().flatten();
         let (outcome, name) =
             nodes.map(|&node| (topology.outcome(&[node]), &self.nodes[node].member.name)).max()?;
-        let mut survival = Survival::default();
-        survival.node = outcome.describe(name);
         let zones = topology.zones.iter().filter(|(name, _)| !name.is_empty());
         let worst = zones.map(|(name, nodes)| (topology.outcome(nodes), name)).max();
-        survival.zone = worst.map(|(outcome, name)| outcome.describe(&format!("zone {name}")));
-        survival.worker = self.worker_loss(&topology);
-        Some(survival)
+        Some(Survival {
+            node: outcome.describe(name),
+            zone: worst.map(|(outcome, name)| outcome.describe(&format!("zone {name}"))),
+            worker: self.worker_loss(&topology),
+        })
     }
 
     /// A cache survives while more than half of its active nodes, which are those on the ring, run.
@@ -79,33 +79,35 @@ impl Forecast<'_> {
             };
             let (is_minority, loses_user_quorum, _, name) =
                 names.into_iter().filter(|name| !name.is_empty()).map(outcome).max()?;
-            let mut loss = Loss::default();
-            (loss.keeps_member_quorum, loss.loses_user_quorum) = (!is_minority, loses_user_quorum);
-            loss.text = if is_minority {
+            let text = if is_minority {
                 format!("no, the active nodes would have no majority without {kind}{name}")
             } else if loses_user_quorum {
                 format!("{NO_USER_QUORUM} {kind}{name}")
             } else {
                 "yes, and its keys become misses".into()
             };
-            Some(loss)
+            Some(Loss {
+                keeps_member_quorum: !is_minority,
+                loses_user_quorum,
+                text,
+                ..Loss::default()
+            })
         };
-        let mut survival = Survival::default();
-        survival.node = worst("", |it| Some(&it.member.name))?;
-        survival.zone = worst("zone ", |it| Some(&it.member.zone));
-        survival.worker = worst("worker ", |it| it.worker.as_ref());
-        Some(survival)
+        Some(Survival {
+            node: worst("", |it| Some(&it.member.name))?,
+            zone: worst("zone ", |it| Some(&it.member.zone)),
+            worker: worst("worker ", |it| it.worker.as_ref()),
+        })
     }
 
-    /// Whether too few voters of the user table would remain. Half of them suffice in a cache, or
-    /// with the first by name.
+    /// Whether too few voters of the user table would remain. In a cache, any half wins a tie.
     fn loses_user_quorum(&self, is_lost: impl Fn(usize) -> bool) -> bool {
         let survives = |voter: &Option<usize>| {
             voter.is_some_and(|it| !is_lost(it) && self.nodes[it].member.state != Suspect)
         };
         let Some(first) = self.user_voters.first() else { return false };
         let survivors = self.user_voters.iter().filter(|it| survives(it)).count();
-        2 * survivors + usize::from(self.is_cache || survives(first)) <= self.user_voters.len()
+        !is_quorum(survivors, self.user_voters.len(), self.is_cache || survives(first))
     }
 
     /// `None` unless every node's worker is known.
@@ -172,10 +174,10 @@ impl<'a> Topology<'a> {
         let mut remaining = affected.iter().map(|range| self.usable(&range.owners)).chain(fewest);
         let loses_majority = remaining.any(|count| 2 * count <= self.voters);
 
-        // Half of the members is a quorum if it has the first by name.
         let members = self.zones.values().flatten();
-        let wins_tie = members.clone().min().is_some_and(survives);
-        let loses_member_quorum = 2 * lost.len() >= members.count() + usize::from(wins_tie);
+        let has_first = members.clone().min().is_some_and(survives);
+        let count = members.count();
+        let loses_member_quorum = !is_quorum(count - lost.len(), count, has_first);
 
         let can_receive = |node: &usize| survives(node) && nodes[*node].member.weight > 0;
         let zones = self.zones.values().map(|it| it.iter().copied().filter(can_receive).collect());
@@ -239,12 +241,7 @@ impl<'a> Topology<'a> {
 
 impl Outcome {
     fn describe(self, lost: &str) -> Loss {
-        let mut loss = Loss::default();
-        loss.keeps_majorities = !self.loses_majority;
-        loss.keeps_member_quorum = !self.loses_member_quorum;
-        loss.loses_user_quorum = self.loses_user_quorum;
-        loss.repairs = !self.loses_majority && self.repair == Repair::Complete;
-        loss.text = match self.repair {
+        let text = match self.repair {
             _ if self.loses_majority => format!("no, slots would have no majority without {lost}"),
             _ if self.loses_user_quorum => format!("{NO_USER_QUORUM} {lost}"),
             _ if self.loses_member_quorum => {
@@ -254,6 +251,19 @@ impl Outcome {
             Repair::TooFewNodesOrZones => "yes, but with nowhere to recreate its replicas".into(),
             Repair::Complete => "yes, with room to recreate its replicas".into(),
         };
-        loss
+        Loss {
+            keeps_majorities: !self.loses_majority,
+            keeps_member_quorum: !self.loses_member_quorum,
+            loses_user_quorum: self.loses_user_quorum,
+            repairs: !self.loses_majority && self.repair == Repair::Complete,
+            text,
+            ..Loss::default()
+        }
     }
+}
+
+/// Whether `survivors` of `all` are a quorum. Half of them are if they win the tie, as the half
+/// with the first by name does.
+fn is_quorum(survivors: usize, all: usize, wins_tie: bool) -> bool {
+    2 * survivors + usize::from(wins_tie) > all
 }
