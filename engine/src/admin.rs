@@ -20,26 +20,25 @@ mod identity;
 mod leave;
 mod leave_relay;
 mod listener;
-pub mod metrics;
+mod metrics;
 mod page;
-pub mod recovery;
-pub mod reply;
-pub mod requests;
-pub mod routes;
+mod recovery;
+mod reply;
+mod requests;
+mod routes;
 mod settings;
 mod timeouts;
 mod tls;
 mod view;
 
-pub use access::Access;
-pub(crate) use listener::start_with_tls;
-pub use listener::{AdminHandle, AdminSocket, start, start_with};
-pub use metrics::Metrics;
-pub use piccolo_admin_api::{Status, Token};
-pub use requests::{Request, Requests};
-pub use timeouts::Limits;
+pub(crate) use access::Access;
+pub(crate) use listener::{AdminHandle, AdminSocket, start};
+pub(crate) use metrics::Metrics;
+pub(crate) use piccolo_admin_api::{Status, Token};
+pub(crate) use requests::{Request, Requests};
+pub(crate) use timeouts::Limits;
 pub(crate) use view::Diagnostics;
-pub use view::View;
+pub(crate) use view::View;
 
 #[cfg(test)]
 mod tests;

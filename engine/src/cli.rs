@@ -6,9 +6,9 @@
 //!
 //! The commands that operate a running cluster are in [`piccolo_cli`].
 
-pub mod backup;
-pub mod cluster_backup;
-pub mod dev;
+mod backup;
+mod cluster_backup;
+mod dev;
 mod help;
 mod node_config;
 mod redis_server;
@@ -33,7 +33,7 @@ use piccolo_program::manual::Manual;
 
 use crate::config::flags::ServeArguments;
 
-pub use node_config::parse_arguments;
+use node_config::parse_arguments;
 pub use run::run;
 
 /// A distributed key:value store, compatible with Redis clients
@@ -132,7 +132,7 @@ pub(crate) enum CommandLine {
 }
 
 /// The help command to suggest after a usage error; `first` is the program's first argument.
-pub fn help_of(first: Option<&OsStr>) -> String {
+fn help_of(first: Option<&OsStr>) -> String {
     let cli = CommandLine::command();
     let command = first.and_then(|first| cli.find_subcommand(first));
     command

@@ -13,9 +13,9 @@ mod addresses;
 mod cache;
 mod container;
 mod directory;
-pub mod error;
-pub mod file;
-pub mod flags;
+pub(crate) mod error;
+pub(crate) mod file;
+pub(crate) mod flags;
 mod given;
 mod host;
 mod listen;
@@ -36,17 +36,16 @@ use std::time::Duration;
 
 use log::LevelFilter;
 use piccolo_core::shard::{Acks, MigrationBudget};
-use piccolo_schema::limits::VOTERS_MAX;
 use piccolo_store::Policy;
 use piccolo_wal::DiskSettings;
 
 pub(crate) use addresses::{ADMIN_PORT, AdvertisedHosts};
 pub(crate) use container::ContainerLimits;
-pub use error::ConfigError;
-pub use flags::Pin;
+pub(crate) use error::ConfigError;
+pub(crate) use flags::Pin;
 use flags::ServeArguments;
 pub(crate) use given::GivenSettings;
-pub use host::{Address, Host};
+pub(crate) use host::{Address, Host};
 pub(crate) use listen::{ClientPort, LISTEN_ADDRESSES_MAX, ListenAddress, SocketMode};
 pub(crate) use redis_files::{DumpLoader, RedisFiles, ShardConnector};
 
@@ -57,86 +56,86 @@ pub(crate) struct ServeConfig {
     /// fields follow from these.
     pub(crate) given: GivenSettings,
     /// Whether to create or join a cluster. No default, so that none is created by accident.
-    pub start: Start,
+    pub(crate) start: Start,
     /// Whether it is a bootstrap node, which counts towards `--expect`. A `host` outside the
     /// `--join` list is not: otherwise two disjoint groups could each reach the expected count.
-    pub is_founder: bool,
+    pub(crate) is_founder: bool,
     /// Stable name, which decides the node's position on the ring: printable ASCII without spaces,
     /// at most 64 bytes. Default: `host` if that is a name, else `advertise_peer`.
-    pub name: String,
+    pub(crate) name: String,
     /// How others reach this machine; it moves the defaults of all addresses off loopback.
-    pub host: Option<Host>,
+    pub(crate) host: Option<Host>,
     /// Listen address for Redis clients. Default 127.0.0.1:7379: other machines cannot reach it,
     /// and Redis itself may be using 6379.
-    pub client: SocketAddr,
+    pub(crate) client: SocketAddr,
     /// Listen address for Redis Cluster clients. Default: that of `client`, with the port plus 3.
-    pub cluster_client: SocketAddr,
+    pub(crate) cluster_client: SocketAddr,
     /// Listen address for other nodes, TCP and UDP. Default 127.0.0.1:7380.
-    pub peer: SocketAddr,
+    pub(crate) peer: SocketAddr,
     /// Listen address of the admin port. Default 127.0.0.1:7381; it may be open to other machines
     /// only with `admin_token` or `admin_open_probes`.
-    pub admin: SocketAddr,
+    pub(crate) admin: SocketAddr,
     /// File with the bearer token that the admin port requires. Default none.
-    pub admin_token: Option<PathBuf>,
+    pub(crate) admin_token: Option<PathBuf>,
     /// Whether health checks and metrics are served to any machine without a token. Default no.
-    pub admin_open_probes: bool,
+    pub(crate) admin_open_probes: bool,
     /// The address advertised to clients. Default: `client`.
-    pub advertise_client: SocketAddr,
+    pub(crate) advertise_client: SocketAddr,
     /// The address advertised to cluster clients. Default: `cluster_client`.
-    pub advertise_cluster_client: SocketAddr,
+    pub(crate) advertise_cluster_client: SocketAddr,
     /// The address advertised to other nodes. Default: `peer`.
-    pub advertise_peer: SocketAddr,
+    pub(crate) advertise_peer: SocketAddr,
     /// Password of `AUTH`. Default none, which is allowed only if clients connect over loopback.
-    pub requirepass: Option<String>,
+    pub(crate) requirepass: Option<String>,
     /// File with the keys by which nodes authenticate each other. Default none: any machine that
     /// reaches `peer` can join.
-    pub cluster_key: Option<PathBuf>,
+    pub(crate) cluster_key: Option<PathBuf>,
     /// Number of shards, each a thread, at most [`Self::SHARDS_MAX`]. Default: the number of
     /// cores that `pin` lists, if it is a list; else the machine's cores minus one.
-    pub shards: NonZeroU16,
+    pub(crate) shards: NonZeroU16,
     /// CPU pinning of the shards' threads. Default: each is pinned, which keeps caches warm, for as
     /// long as its core is uncontended.
-    pub pin: Pin,
-    /// Replicas of each key, at most [`Self::REPLICAS_MAX`]; fewer while there are fewer nodes.
+    pub(crate) pin: Pin,
+    /// Replicas of each key, at most `VOTERS_MAX`; fewer while there are fewer nodes.
     /// Default 3, which survives any single crash.
-    pub replicas: u8,
+    pub(crate) replicas: u8,
     /// When writes are acknowledged. Default: once a majority of the replicas has them.
-    pub acks: Acks,
+    pub(crate) acks: Acks,
     /// Bytes that entries may take in this node; above it, `evict` says what happens. Default 0: no
     /// limit, unless the node derives one from its cgroup. Else at least 1 MiB.
-    pub max_memory: u64,
+    pub(crate) max_memory: u64,
     /// The eviction policy at that limit. Default: evict nothing and refuse writes, since only the
     /// operator knows whether this is a cache.
-    pub evict: Policy,
+    pub(crate) evict: Policy,
     /// Maximum size of a value in bytes. Default and highest: 64 MiB (`limits::VALUE_BYTES_MAX`).
-    pub value_bytes_max: usize,
+    pub(crate) value_bytes_max: usize,
     /// The node's failure domain; a slot's replicas go to different zones. Default empty: all nodes
     /// are in one zone. Allows the same characters as a name.
-    pub zone: String,
-    /// Share of the ring relative to other nodes, 1 to [`Self::WEIGHT_MAX`]. Default 1.
-    pub weight: u16,
+    pub(crate) zone: String,
+    /// Share of the ring relative to other nodes, 1 to 100. Default 1.
+    pub(crate) weight: u16,
     /// How long a graceful stop may take, at most an hour; 0 stops at once. Default 30 s: draining
     /// takes seconds, and most supervisors kill later than that.
-    pub drain: Duration,
+    pub(crate) drain: Duration,
     /// Grace period for which a dead node stays on the ring, 1 s to an hour. Default 30 s: longer
     /// than a restart, so that a restart migrates no keys.
-    pub down_grace: Duration,
+    pub(crate) down_grace: Duration,
     /// How long a command waits for the leader of its slot. Default 5 s: longer than a failover.
-    pub leader_wait: Duration,
+    pub(crate) leader_wait: Duration,
     /// Scripts are aborted after this time; zero disables scripts.
-    pub script_time_max: Duration,
+    pub(crate) script_time_max: Duration,
     /// Limits on slot migration. Default: 64 slots at once per shard, and no byte limit: migrations
     /// finish soon, and clients have priority anyway.
-    pub moves: MigrationBudget,
+    pub(crate) moves: MigrationBudget,
     /// Maximum client connections, 1 to 1,000,000. Default 10,000 (source: redis `maxclients`).
-    pub clients_max: u32,
+    pub(crate) clients_max: u32,
     /// What is logged to standard error. Default: info.
-    pub log_level: LevelFilter,
+    pub(crate) log_level: LevelFilter,
     /// The data directory and its fsync policy. Default: `piccolo-PORT`, except in a cache.
-    pub disk: Option<DiskSettings>,
+    pub(crate) disk: Option<DiskSettings>,
     /// The directory in which a node without `disk` keeps its roster. Default in a cache:
     /// `piccolo-PORT`.
-    pub members_dir: Option<PathBuf>,
+    pub(crate) members_dir: Option<PathBuf>,
     /// The host names behind the advertised addresses.
     pub(crate) advertised_hosts: AdvertisedHosts,
     /// Whether no setting names the node's directory.
@@ -150,12 +149,7 @@ pub(crate) struct ServeConfig {
 impl ServeConfig {
     /// Maximum number of shards: the protocol counts them in 16 bits, and the mesh between them
     /// grows quadratically; 256 shards have 65,536 queues.
-    pub const SHARDS_MAX: u16 = 256;
-    /// Maximum number of replicas (source: `limits::VOTERS_MAX`).
-    pub const REPLICAS_MAX: u8 = VOTERS_MAX as u8;
-    /// Maximum weight: each unit is 64 tokens, all of which the ring keeps in memory.
-    pub const WEIGHT_MAX: u16 = 100;
-
+    pub(crate) const SHARDS_MAX: u16 = 256;
     /// Merges the flags with the configuration file, and validates the result. `cores` is the
     /// number of cores that the process may use. Waits up to a minute for host names to resolve,
     /// except with `--print-config`.
@@ -198,7 +192,7 @@ impl ServeConfig {
 
 /// Whether a node bootstraps a new cluster or joins one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Start {
+pub(crate) enum Start {
     /// It creates a cluster, and owns every slot.
     Create,
     /// It joins a cluster.

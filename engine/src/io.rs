@@ -30,7 +30,7 @@ mod shard_factory;
 mod shards;
 mod shared_writer;
 mod signals;
-pub mod sleep_flag;
+mod sleep_flag;
 mod thread_waker;
 pub(crate) mod user_files;
 mod wal_fsync;
@@ -235,7 +235,7 @@ impl Startup {
         let view = Arc::new(View::new(starting_status(config, self.me)));
         let Some(listener) = listener else { return Ok(Admin { handle: None, view, requests }) };
         let connections_max = self.fd_budget.admin_connections_max();
-        let handle = admin::start_with_tls(
+        let handle = admin::start(
             admin::AdminSocket { listener, access: self.access.clone() },
             view.clone(),
             requests.clone(),

@@ -10,5 +10,5 @@ static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     allocator::extend_purge_delay();
-    piccolo_engine::cli::run()
+    piccolo_engine::run()
 }

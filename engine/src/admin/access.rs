@@ -39,11 +39,11 @@ pub(super) struct TokenRequired;
 
 /// The access policy. By default only loopback clients are served, and they need no token.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Access {
+pub(crate) struct Access {
     /// The bearer token that every client must send, even over loopback.
-    pub token: Option<Token>,
+    pub(crate) token: Option<Token>,
     /// Whether the probes and `/metrics` are served to any client without a token.
-    pub open_probes: bool,
+    pub(crate) open_probes: bool,
 }
 
 impl Access {

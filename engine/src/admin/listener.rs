@@ -40,22 +40,16 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The socket of the admin port, and its access policy.
 #[derive(Debug)]
-pub struct AdminSocket {
+pub(crate) struct AdminSocket {
     /// The socket, already bound.
-    pub listener: TcpListener,
+    pub(crate) listener: TcpListener,
     /// Which clients are served.
-    pub access: Access,
-}
-
-impl From<TcpListener> for AdminSocket {
-    fn from(listener: TcpListener) -> Self {
-        Self { listener, access: Access::default() }
-    }
+    pub(crate) access: Access,
 }
 
 /// A running admin listener. Dropping it stops it too, without waiting.
 #[derive(Debug)]
-pub struct AdminHandle {
+pub(crate) struct AdminHandle {
     /// Dropping it tells the admin thread to stop. Nothing is ever sent.
     stop: watch::Sender<()>,
     thread: JoinHandle<()>,
@@ -66,7 +60,8 @@ pub struct AdminHandle {
 impl AdminHandle {
     /// Stops accepting, finishes the requests in progress, and waits for the thread: at most
     /// [`Limits::stop`].
-    pub fn stop(self) {
+    #[cfg_attr(not(test), expect(dead_code, reason = "a node drops the handle, and exits"))]
+    pub(crate) fn stop(self) {
         drop(self.stop);
         if self.thread.join().is_err() {
             tracing::error!("the admin listener panicked");
@@ -74,37 +69,8 @@ impl AdminHandle {
     }
 }
 
-/// Starts the listener with the default [`Limits`].
-///
-/// # Errors
-///
-/// If the system refuses a thread, an event queue, or the listener itself.
-pub fn start(
-    socket: impl Into<AdminSocket>,
-    view: Arc<View>,
-    requests: Arc<Requests>,
-    metrics: Metrics,
-) -> io::Result<AdminHandle> {
-    start_with(socket, view, requests, metrics, Limits::default())
-}
-
-/// Starts the listener.
-///
-/// # Errors
-///
-/// If the system refuses a thread, an event queue, or the listener itself.
-pub fn start_with(
-    socket: impl Into<AdminSocket>,
-    view: Arc<View>,
-    requests: Arc<Requests>,
-    metrics: Metrics,
-    limits: Limits,
-) -> io::Result<AdminHandle> {
-    start_with_tls(socket.into(), view, requests, metrics, limits, Arc::default())
-}
-
-/// As [`start_with`], for a node that may have a certificate.
-pub(crate) fn start_with_tls(
+/// Starts the listener. Fails if the system refuses a thread or an event queue.
+pub(crate) fn start(
     AdminSocket { listener, access }: AdminSocket,
     view: Arc<View>,
     requests: Arc<Requests>,

@@ -35,14 +35,14 @@ const KEY_NAMES_HIDDEN_MESSAGE: &str = "clients must authenticate, but the admin
 
 /// The metrics of a node.
 #[derive(Debug)]
-pub struct Metrics {
+pub(crate) struct Metrics {
     registry: Registry,
     shard_counters: Arc<[SharedCounters]>,
 }
 
 impl Metrics {
     /// The metrics of the node that publishes `view` and `shard_counters`.
-    pub fn new(view: Arc<View>, shard_counters: Arc<[SharedCounters]>) -> Self {
+    pub(crate) fn new(view: Arc<View>, shard_counters: Arc<[SharedCounters]>) -> Self {
         Self::with_tls(view, shard_counters, Arc::default())
     }
 

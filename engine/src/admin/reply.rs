@@ -10,20 +10,20 @@ use serde::Serialize;
 use super::requests::{Request, Requests};
 
 /// A reply with its whole body in memory.
-pub type Reply = Response<Full<Bytes>>;
+pub(crate) type Reply = Response<Full<Bytes>>;
 
 /// `body` as JSON.
-pub fn json(status: StatusCode, body: &impl Serialize) -> Reply {
+pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Reply {
     build_reply(status, "application/json", json_line(body))
 }
 
 /// What went wrong and what to do about it, as `application/problem+json`.
-pub fn problem(status: StatusCode, detail: &str) -> Reply {
+pub(crate) fn problem(status: StatusCode, detail: &str) -> Reply {
     build_reply(status, MEDIA_TYPE, problem_json_body(status, detail))
 }
 
 /// Encodes a [`problem`] as a raw HTTP reply with `connection: close`.
-pub fn encode_problem(status: StatusCode, detail: &str) -> Vec<u8> {
+pub(crate) fn encode_problem(status: StatusCode, detail: &str) -> Vec<u8> {
     connection_close_response(status, "", &problem_json_body(status, detail))
 }
 
@@ -37,7 +37,7 @@ fn problem_json_body(status: StatusCode, detail: &str) -> Vec<u8> {
 }
 
 /// 405: the path exists, but only for the methods in `allow`.
-pub fn method_not_allowed(allow: &'static str) -> Reply {
+pub(crate) fn method_not_allowed(allow: &'static str) -> Reply {
     let detail = format!("this path takes {allow} only");
     let mut reply = problem(StatusCode::METHOD_NOT_ALLOWED, &detail);
     reply.headers_mut().insert(ALLOW, HeaderValue::from_static(allow));
@@ -53,7 +53,7 @@ pub(super) fn accept(requests: &Requests, request: Request, body: &impl Serializ
 }
 
 /// A 200 reply with a text body of this media type.
-pub fn text(kind: &'static str, body: String) -> Reply {
+pub(crate) fn text(kind: &'static str, body: String) -> Reply {
     build_reply(StatusCode::OK, kind, body.into())
 }
 

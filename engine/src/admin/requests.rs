@@ -10,7 +10,7 @@ use tokio::sync::broadcast;
 
 /// Capacity of the queue. Requests are rare and idempotent, so one would do; a few more cover
 /// clients that retry.
-pub const REQUESTS_MAX: usize = 16;
+pub(crate) const REQUESTS_MAX: usize = 16;
 
 /// A request that falls further behind the answers of other members misses some, and is repeated.
 const LEAVE_ANSWERS_MAX: usize = 64;
@@ -37,7 +37,7 @@ pub(crate) enum Request {
 }
 
 /// The bounded queue from the admin server to the reactor. Each push wakes the reactor.
-pub struct Requests {
+pub(crate) struct Requests {
     queue: ArrayQueue<Request>,
     /// The node was told to stop, which the status of a leaving node does not show.
     is_stopping: AtomicBool,
@@ -48,7 +48,7 @@ pub struct Requests {
 
 impl Requests {
     /// An empty queue; `wake` must wake the reactor.
-    pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(wake: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             queue: ArrayQueue::new(REQUESTS_MAX),
             is_stopping: false.into(),

@@ -27,11 +27,11 @@ use super::view::{Diagnostics, View};
 use super::{access, discovery, identity, leave, page, recovery};
 
 /// Maximum size of a request body. No route takes one; a body up to this size is ignored.
-pub const BODY_BYTES_MAX: u64 = 1 << 10;
+pub(crate) const BODY_BYTES_MAX: u64 = 1 << 10;
 
 /// Handles one request that has passed access control. A body of unknown length or above
 /// `BODY_BYTES_MAX` gets a 413, on any path.
-pub fn answer(
+pub(crate) fn answer(
     request: &Request<impl Body>,
     view: &View,
     requests: &Requests,

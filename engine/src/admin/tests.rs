@@ -105,8 +105,15 @@ impl Admin {
         let requests = Arc::new(Requests::new(wake));
         let shared: Arc<[SharedCounters]> = [SharedCounters::default()].into();
         let metrics = Metrics::new(Arc::clone(&view), shared);
-        let handle =
-            start_with(listener, Arc::clone(&view), Arc::clone(&requests), metrics, limits);
+        let socket = AdminSocket { listener, access: Access::default() };
+        let handle = start(
+            socket,
+            Arc::clone(&view),
+            Arc::clone(&requests),
+            metrics,
+            limits,
+            Arc::default(),
+        );
         let handle = handle.unwrap();
         Self { address, view, requests, woken, handle }
     }

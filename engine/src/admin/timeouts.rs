@@ -22,19 +22,19 @@ use super::reply::encode_problem;
 
 /// The connection limit and the timeouts of the admin port.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// Maximum connections; further ones get a 503 and are closed. Default 256: enough for health
     /// checks and a few people, and far below any limit on open files.
-    pub connections_max: usize,
+    pub(crate) connections_max: usize,
     /// How long a connection may send nothing at first, or take for its handshake. Default 10 s.
-    pub first_byte: Duration,
+    pub(crate) first_byte: Duration,
     /// How long a request's head may take from its first byte. Default 10 s.
-    pub head: Duration,
+    pub(crate) head: Duration,
     /// How long a connection may be idle between requests. Default 60 s: longer than the interval
     /// of typical health checks, which then keep their connection.
-    pub idle: Duration,
+    pub(crate) idle: Duration,
     /// How long shutdown waits for replies in progress. Default 1 s: replies are ready at once.
-    pub stop: Duration,
+    pub(crate) stop: Duration,
 }
 
 impl Default for Limits {

@@ -36,7 +36,7 @@ const REFRESH_WAIT_MAX: Duration = Duration::from_millis(500);
 /// A new status replaces the old one atomically, so a reader never holds up the reactor, and never
 /// sees a mix of two.
 #[derive(Debug)]
-pub struct View {
+pub(crate) struct View {
     published: RwLock<StatusAndEvents>,
     /// `piccolo leave` polls this node, and has not read the outcome yet.
     is_departure_watched: AtomicBool,
@@ -142,7 +142,7 @@ impl Diagnostics {
 
 impl View {
     /// A view that shows `status` until the next one is published.
-    pub fn new(status: Status) -> Self {
+    pub(crate) fn new(status: Status) -> Self {
         let status = Arc::new(status);
         let published = RwLock::new(StatusAndEvents {
             events_base: Arc::clone(&status),
@@ -161,7 +161,7 @@ impl View {
     }
 
     /// Shows `status` from now on, and adds its changes from the previous one to the event history.
-    pub fn publish(&self, status: Status) {
+    pub(crate) fn publish(&self, status: Status) {
         let status = Arc::new(status);
         self.record_events(Arc::clone(&status));
         self.published.write().unwrap_or_else(PoisonError::into_inner).status = status;
@@ -235,7 +235,7 @@ impl View {
     }
 
     /// The latest published status.
-    pub fn status(&self) -> Arc<Status> {
+    pub(crate) fn status(&self) -> Arc<Status> {
         Arc::clone(&self.published().status)
     }
 
@@ -256,7 +256,7 @@ impl View {
     }
 
     /// Whether a client waits for the outcome of a leave, which it can only read before the exit.
-    pub fn is_departure_watched(&self) -> bool {
+    pub(crate) fn is_departure_watched(&self) -> bool {
         self.is_departure_watched.load(Relaxed)
     }
 

@@ -18,17 +18,17 @@ const OPEN_WAL_SEGMENTS_MAX: u64 = 1 << 16;
 
 /// The flags of `piccolo backup`.
 #[derive(Args, Debug, Clone)]
-pub struct BackupFlags {
+pub(crate) struct BackupFlags {
     /// With --from, a new file, DIR/, s3://BUCKET/KEY, s3://BUCKET/PREFIX/ or - for standard
     /// output; with --data-dir, a new or empty directory
     #[arg(value_name = "DEST")]
-    pub target: PathBuf,
+    pub(crate) target: PathBuf,
     /// The data directory to back up; its node may be running
     #[arg(long, env = "PICCOLO_DATA_DIR", value_name = "DIR", required = false)]
-    pub data_dir: PathBuf,
+    pub(crate) data_dir: PathBuf,
     /// If the WAL is damaged, copy it up to the damage; all later writes are lost
     #[arg(long)]
-    pub up_to_damage: bool,
+    pub(crate) up_to_damage: bool,
 }
 
 /// Verifies the WAL, copies it with the users and settings, and prints how to start a node on it.
@@ -36,7 +36,7 @@ pub struct BackupFlags {
 /// # Errors
 ///
 /// The directory is not a data directory or is damaged, the target is not empty, or a disk fails.
-pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
+pub(crate) fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let BackupFlags { target, data_dir, up_to_damage } = flags;
     let failed = |path: &Path, error| CliError::Disk { path: path.to_owned(), error };
     if target.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {

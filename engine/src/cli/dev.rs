@@ -61,49 +61,49 @@ const SHARDS_MAX: i64 = crate::config::ServeConfig::SHARDS_MAX as i64;
 
 /// The flags of `piccolo dev`.
 #[derive(Args, Debug, Clone)]
-pub struct DevFlags {
+pub(crate) struct DevFlags {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3,
           value_parser = clap::value_parser!(u16).range(1..=NODES_MAX))]
-    pub nodes: u16,
+    pub(crate) nodes: u16,
     /// Persist the keys in this directory, with a subdirectory for each node
     #[arg(long, value_name = "DIR")]
-    pub data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
     /// Client port of the first node; its other ports follow, and each further node adds 10
     #[arg(long, value_name = "PORT", default_value_t = 7379,
           value_parser = clap::value_parser!(u16).range(1..))]
-    pub base_port: u16,
+    pub(crate) base_port: u16,
     /// Port of the REST gateway; 0 disables it
     #[arg(long, value_name = "PORT", default_value_t = 8080)]
-    pub rest_port: u16,
+    pub(crate) rest_port: u16,
     /// Shards per node
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=SHARDS_MAX))]
-    pub shards: u16,
+    pub(crate) shards: u16,
     /// Pin shards to cores: auto or off; nodes on one machine would share the same cores
     #[arg(long, value_name = "auto|off", default_value = "off")]
-    pub pin: Pin,
+    pub(crate) pin: Pin,
     /// Log level of the nodes: off, error, warn, info, debug or trace
     #[arg(long, value_name = "LEVEL", default_value = "warn", value_parser = level)]
-    pub log_level: LevelFilter,
+    pub(crate) log_level: LevelFilter,
     /// Serve only TLS, with a certificate from a throwaway authority; implies --no-proxy
     #[arg(long)]
-    pub tls: bool,
+    pub(crate) tls: bool,
     /// Run a cache: one replica of each key, and a crash costs only misses
     #[arg(long, conflicts_with = "data_dir")]
-    pub cache: bool,
+    pub(crate) cache: bool,
     /// Let the leaders gather on one node if that saves round trips, as `serve` does
     #[arg(long)]
-    pub gather_leaders: bool,
+    pub(crate) gather_leaders: bool,
     /// Connect the nodes directly, for benchmarks; `cut` needs the proxy between them
     #[arg(long)]
-    pub no_proxy: bool,
+    pub(crate) no_proxy: bool,
 }
 
 /// The processes of a cluster. Call [`Cluster::stop`] after reporting the outcome of
 /// [`Cluster::run`]: stopping takes time.
 #[derive(Debug)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     /// Holds the flags of `dev`, and builds the command lines of the nodes and the gateway.
     planner: CommandLineBuilder,
     /// The queue of signals, exits of children and typed lines.
@@ -125,7 +125,7 @@ impl Cluster {
     ///
     /// If signal handlers cannot be installed, this program's file cannot be found, or the
     /// temporary directory cannot be written.
-    pub fn of(flags: DevFlags) -> Result<Self, CliError> {
+    pub(crate) fn of(flags: DevFlags) -> Result<Self, CliError> {
         let (planner, events) = (CommandLineBuilder::new(flags)?, Events::new()?);
         Ok(Self {
             planner,
@@ -145,7 +145,7 @@ impl Cluster {
     ///
     /// Before anything is started: a node's port is taken. During startup: a process exits or does
     /// not become ready. Later: all nodes are gone, and at least one of them crashed.
-    pub fn run(&mut self, out: &mut dyn Write) -> Result<(), CliError> {
+    pub(crate) fn run(&mut self, out: &mut dyn Write) -> Result<(), CliError> {
         if self.planner.has_proxy() {
             let failed = |error| CliError::System { what: "start the proxy", error };
             self.proxy = Some(Proxy::start().map_err(failed)?);
@@ -161,7 +161,7 @@ impl Cluster {
 
     /// Sends every child SIGTERM and waits for it; kills the rest after `STOP_TIMEOUT` or at
     /// another signal. Nodes that were started outside `dev` keep running.
-    pub fn stop(mut self, out: &mut dyn Write) {
+    pub(crate) fn stop(mut self, out: &mut dyn Write) {
         let external = self.node_names_where(|node| matches!(node.state, State::External));
         let runs_on = |node: &Node| {
             matches!(node.state, State::External) && !self.probe().has_exited(node.ports.admin())

@@ -20,7 +20,7 @@ const FLAG_ID: &str = "node-config";
 /// # Errors
 ///
 /// The command line or the file is invalid, or help was requested.
-pub fn parse_arguments(mut words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
+pub(crate) fn parse_arguments(mut words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let mut root = help::with_groups(CommandLine::command());
     let matches = root.try_get_matches_from_mut(&words)?;
     let Some((command, given, path)) = find_flag(&root, &matches) else { return Ok(matches) };

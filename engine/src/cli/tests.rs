@@ -20,7 +20,9 @@ use piccolo_cli::{CliError, Output, QueryFlags, locate, members, remove, ring};
 use piccolo_core::shard::SharedCounters;
 
 use super::CommandLine;
-use crate::admin::{AdminHandle, Metrics, Request, Requests, Status, View, start};
+use crate::admin::{
+    Access, AdminHandle, AdminSocket, Limits, Metrics, Request, Requests, Status, View, start,
+};
 use clap::CommandFactory;
 
 const SHORT: Duration = Duration::from_millis(50);
@@ -97,8 +99,10 @@ fn changing_node(status: Status) -> (String, AdminHandle, Arc<Requests>, Arc<Vie
     let requests = Arc::new(Requests::new(|| {}));
     let view = Arc::new(View::new(status));
     let metrics = Metrics::new(Arc::clone(&view), [SharedCounters::default()].into());
-    let handle = start(listener, Arc::clone(&view), Arc::clone(&requests), metrics).unwrap();
-    (address, handle, requests, view)
+    let (socket, limits) = (AdminSocket { listener, access: Access::default() }, Limits::default());
+    let handle =
+        start(socket, Arc::clone(&view), Arc::clone(&requests), metrics, limits, Arc::default());
+    (address, handle.unwrap(), requests, view)
 }
 
 /// An address on which nothing listens.

@@ -162,14 +162,14 @@ impl ServeConfig {
     }
 
     /// The advertised address of the admin port.
-    pub fn advertise_admin(&self) -> SocketAddr {
+    pub(crate) fn advertise_admin(&self) -> SocketAddr {
         reachable_address(self.admin, self.advertise_peer.ip())
     }
 
     /// Whether the node may adopt the name `stored_name` from its data directory. A default name
     /// may differ if the address has changed or was replaced by a host name; two different host
     /// names are two nodes. A standalone node's default name stands for any address.
-    pub fn can_adopt_name(&self, stored_name: &str) -> bool {
+    pub(crate) fn can_adopt_name(&self, stored_name: &str) -> bool {
         let is_default = self.name == standalone::NAME
             || self.name == default_name(self.host.as_ref(), self.advertise_peer);
         let is_address =

@@ -12,7 +12,7 @@ use super::host::Address;
 /// Why a configuration was refused. Print the one line, exit with
 /// [`Self::exit_code`]; nothing was opened or started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
+pub(crate) enum ConfigError {
     /// Several errors, reported together.
     #[error("{} configuration errors: {}", .0.len(), format_numbered_list(.0))]
     Several(Vec<Self>),
@@ -285,7 +285,7 @@ pub enum ConfigError {
 
 impl ConfigError {
     /// 2 if the operator has to change something; 1 if a supervisor should try again.
-    pub fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         if self.is_transient() { 1 } else { piccolo_program::exit::USAGE }
     }
 

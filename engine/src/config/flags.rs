@@ -30,7 +30,7 @@ pub(crate) struct ServeArguments {
 
 /// CPU pinning of the shards' threads.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Pin {
+pub(crate) enum Pin {
     /// Each shard is pinned to its own core while the cores are uncontended.
     #[default]
     Auto,

@@ -8,7 +8,7 @@ use piccolo_program::value::is_host_and_port;
 
 /// A machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Host {
+pub(crate) enum Host {
     /// An IP address.
     Ip(IpAddr),
     /// A host name that is not resolved yet.
@@ -17,7 +17,7 @@ pub enum Host {
 
 /// `HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Address {
+pub(crate) enum Address {
     /// An IP address and a port, which need no lookup.
     Known(SocketAddr),
     /// A host name and a port.

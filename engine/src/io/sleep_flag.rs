@@ -13,29 +13,29 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst, fence};
 
 /// Whether the reader of a queue sleeps, or is about to.
 #[derive(Debug)]
-pub struct SleepFlag(AtomicBool);
+pub(crate) struct SleepFlag(AtomicBool);
 
 impl SleepFlag {
     /// Creates the flag in the awake state.
     #[allow(clippy::new_without_default, reason = "loom's atomics have no constant default")]
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(AtomicBool::new(false))
     }
 
     /// Marks the reader as sleeping. It must check its queue once more before it really sleeps.
-    pub fn announce(&self) {
+    pub(crate) fn announce(&self) {
         self.0.store(true, SeqCst);
         fence(SeqCst);
     }
 
     /// Marks the reader as awake: it will check its queue.
-    pub fn awake(&self) {
+    pub(crate) fn awake(&self) {
         self.0.store(false, SeqCst);
     }
 
     /// Whether a writer that has just pushed must wake the reader. Clears the flag, so it is true
     /// for only one of several writers.
-    pub fn must_wake(&self) -> bool {
+    pub(crate) fn must_wake(&self) -> bool {
         fence(SeqCst);
         self.0.load(SeqCst) && self.0.swap(false, SeqCst)
     }

@@ -28,6 +28,5 @@ fn the_defaults_of_the_table_are_those_of_the_libraries() {
 fn the_limits_of_the_table_are_those_of_the_libraries() {
     let max = |name| *row(name).unwrap().range.as_ref().unwrap().0.end();
     assert_eq!(max("shards"), u64::from(ServeConfig::SHARDS_MAX));
-    assert_eq!(max("weight"), u64::from(ServeConfig::WEIGHT_MAX));
     assert_eq!(Duration::from_millis(max("leader-wait")), LEADER_WAIT_MAX);
 }
