@@ -150,6 +150,7 @@ impl ServeConfig {
     /// Maximum number of shards: the protocol counts them in 16 bits, and the mesh between them
     /// grows quadratically; 256 shards have 65,536 queues.
     pub(crate) const SHARDS_MAX: u16 = 256;
+
     /// Merges the flags with the configuration file, and validates the result. `cores` is the
     /// number of cores that the process may use. Waits up to a minute for host names to resolve,
     /// except with `--print-config`.

@@ -188,9 +188,8 @@ impl Startup {
             {
                 config.given.single_slot_databases = None;
             }
-            wal_loader
-                .locator()
-                .map_or(Ok(()), |stored| config.given.locator_request().check(stored))?;
+            let request = config.given.locator_request();
+            wal_loader.locator().map_or(Ok(()), |stored| request.check(stored))?;
             config.name.clone_from(&wal_loader.node_file.name);
         }
         let (pod, me) = (Pod::discover(config)?, instance_id(directory.as_ref()));

@@ -520,7 +520,7 @@ fn limits_are_derived_unless_they_are_given_also_after_printing() {
 #[test]
 fn a_password_file_takes_the_place_of_the_password() {
     let password = |line: String| {
-        load(&format!("--create --host 10.0.0.1 {line}")).map(|it| it.requirepass.clone().unwrap())
+        load(&format!("--create --host 10.0.0.1 {line}")).map(|it| it.requirepass.unwrap())
     };
     let secret = TempFile::with_text("secret", "hush\r\n");
     let secret = secret.0.display();

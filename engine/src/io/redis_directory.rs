@@ -33,7 +33,7 @@ use crate::config::{DumpLoader, RedisFiles, ServeConfig};
 /// Has the port of the last node that locked the directory.
 const PORT_FILE_NAME: &str = "port";
 
-/// Opens the node's directory, if it has one. For `redis-server`, it may change the path in `config`.
+/// Opens the node's directory, if it has one. `redis-server` may get another path in `config`.
 pub(super) fn open(
     config: &mut ServeConfig,
 ) -> Result<(Option<DataDirectory>, Option<PendingLoad>), NodeError> {

@@ -1285,8 +1285,8 @@ STATUS = [
            "listed.retain(|member| !member.details.hidden);", "listed.retain(|_| true);",
            operating("a_hidden_member_raises_no_warning")),
     Mutant("a cache does not warn of a member that it would await", VERDICT + "/cache.rs",
-           "findings.extend(self.awaited_after_loss_finding(cache));",
-           "_ = self.awaited_after_loss_finding(cache);",
+           "findings.extend(awaited_after_loss_finding(cache));",
+           "_ = awaited_after_loss_finding(cache);",
            operating("a_cache_without_directories_warns")),
 ]
 

@@ -42,24 +42,9 @@ impl Situation<'_> {
             let texts = advice.map_or_else(|| self.describe_absent_cache_nodes(), |it| vec![it]);
             findings.extend(texts.into_iter().map(|text| Grade::Degraded.finding(text)));
         }
-        findings.extend(self.awaited_after_loss_finding(cache));
+        findings.extend(awaited_after_loss_finding(cache));
         findings.extend(configuration_findings(cache, self.cluster));
         findings
-    }
-
-    /// This also names replaced and hidden members, since they would still cost an outage. The
-    /// grade stays `Ok`, because scripts wait for that.
-    fn awaited_after_loss_finding(&self, cache: &CacheStatus) -> Option<Finding> {
-        let names = &cache.awaited_after_loss;
-        let subject = phrase(names, "has retired", "have retired")?;
-        let (them, commands) =
-            (if names.len() == 1 { "it" } else { "them" }, format_piccolo_remove_commands(names));
-        cache.awaited.is_empty().then(|| {
-            Grade::Ok.finding(format!(
-                "{subject}, but after a loss of most nodes the cache would wait for {them}: use \
-                 {commands}, or give every node a --members-dir"
-            ))
-        })
     }
 
     fn describe_absent_cache_nodes(&self) -> Vec<String> {
@@ -75,6 +60,21 @@ impl Situation<'_> {
             .map(|it| format!("{it}: the other nodes serve all slots, without the lost keys"));
         dead.into_iter().chain(suspect).collect()
     }
+}
+
+/// This also names replaced and hidden members, since they would still cost an outage. The
+/// grade stays `Ok`, because scripts wait for that.
+fn awaited_after_loss_finding(cache: &CacheStatus) -> Option<Finding> {
+    let names = &cache.awaited_after_loss;
+    let subject = phrase(names, "has retired", "have retired")?;
+    let (them, commands) =
+        (if names.len() == 1 { "it" } else { "them" }, format_piccolo_remove_commands(names));
+    cache.awaited.is_empty().then(|| {
+        Grade::Ok.finding(format!(
+            "{subject}, but after a loss of most nodes the cache would wait for {them}: use \
+                 {commands}, or give every node a --members-dir"
+        ))
+    })
 }
 
 fn configuration_findings(cache: &CacheStatus, cluster: &ClusterReply) -> Vec<Finding> {

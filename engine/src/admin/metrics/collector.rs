@@ -86,7 +86,7 @@ impl NodeCollector {
         add_member_metrics(&diagnostics.listed_members(&status), &mut out);
         let forecast = Forecast::of(&status, &diagnostics).without_memory_limits();
         let (verdict, reply) = diagnostics.into_verdict(&status, None);
-        add_survival_metrics(forecast.outlook(&reply.cluster).unwrap_or_default(), &mut out);
+        add_survival_metrics(forecast.outlook(&reply).unwrap_or_default(), &mut out);
         add_verdict_metrics(&status, verdict.state, &reply, &mut out);
         add_tls_metrics(&self.tls, &mut out);
         add_process_metrics(&mut out);

@@ -7,7 +7,7 @@ use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 use piccolo_wal::cluster_backup::message::{READ_ONLY_QUERY, SETTINGS_QUERY};
 
-use super::{absent_members, clocks};
+use super::clocks;
 use crate::import::sides::{Databases, Sides};
 use crate::import::target_cluster::Target;
 use crate::transfer::error::ImportError;

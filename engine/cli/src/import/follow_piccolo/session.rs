@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use piccolo_resp::client::ServerError;
 use piccolo_resp::value;
 use piccolo_text::plural::count_phrase;
 use piccolo_wal::cluster_backup::message::READ_ONLY_QUERY;
@@ -26,7 +25,6 @@ use crate::transfer::error::ImportError;
 use crate::transfer::progress::{Progress, print_line};
 use crate::transfer::remote::bulk::database_size;
 use crate::transfer::remote::info::Info;
-use crate::transfer::remote::metadata;
 
 /// Each round makes a cut, which delays the source's transactions across slots.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
@@ -323,8 +321,8 @@ impl<'a> Session<'a> {
 
     fn check_evictions_are_noticed(&self, target: &Info) -> Result<(), ImportError> {
         if target.may_evict() && !self.notices_evictions {
-            let why = "could evict keys unnoticed: set its maxmemory-policy to noeviction, or allow \
-                       CLIENT TRACKING there, without a load balancer";
+            let why = "could evict keys unnoticed: set its maxmemory-policy to noeviction, or \
+                       allow CLIENT TRACKING there, without a load balancer";
             return Err(self.copier.target.connection.address.unusable_error(why));
         }
         Ok(())
