@@ -6,10 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::features::{CACHE, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, SUPPORTED};
-
-/// The bits of the releases up to 0.4.0, which spent one for each capability.
-pub const BITS_OF_0_4: u64 = 0x009d_7f37_efff_ffff;
+use crate::features::{RELEASE_0_7, SUPPORTED};
 
 /// What an earlier release can read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,11 +21,8 @@ pub struct Release {
 
 impl Release {
     /// Release 0.7.0, the oldest that may be a member beside this one.
-    pub const OLDEST: Self = Self {
-        version: (0, 7),
-        features: BITS_OF_0_4 | RELEASE_0_5 | RELEASE_0_6 | RELEASE_0_7 | CACHE,
-        directory_format: 10,
-    };
+    pub const OLDEST: Self =
+        Self { version: (0, 7), features: 0x0f9d_7f37_efff_ffff, directory_format: 10 };
 
     /// Oldest first.
     pub const ALL: &[Self] = &[Self::OLDEST];

@@ -19,7 +19,7 @@ use capnp::message::{Builder, HeapAllocator, Reader, ReaderOptions};
 use capnp::serialize::{self, BufferSegments};
 
 use crate::database::Database;
-use crate::features::{PARALLEL_COMMIT, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8};
+use crate::features::RELEASE_0_8;
 use crate::ids::{Era, NodeId, Slot};
 use crate::peer_capnp::shard_message as wire;
 pub use blocked_clients::BlockedClients;
@@ -141,7 +141,9 @@ impl ShardMessage {
     /// The [feature](crate::features) that its receiver needs.
     pub fn feature(&self) -> u64 {
         match self {
-            Self::EndRestore(_)
+            Self::CommitStep(_, CommitStep::ReleaseUnconfirmed) => RELEASE_0_8,
+            Self::CommitStep(..)
+            | Self::EndRestore(_)
             | Self::Transfer(_)
             | Self::RestoreEnded(_)
             | Self::CheckBlockedClients(..)
@@ -158,11 +160,7 @@ impl ShardMessage {
             | Self::PermitRequest(_)
             | Self::PermitGrant(_)
             | Self::RenewLocks(_)
-            | Self::LocksRenewed => RELEASE_0_5,
-            Self::CommitStep(
-                _,
-                CommitStep::CheckEra(_) | CommitStep::DeleteKeys | CommitStep::WritePage(_),
-            )
+            | Self::LocksRenewed
             | Self::EndResubscription(_)
             | Self::ResubscriptionEnded(_)
             | Self::Code(_)
@@ -173,15 +171,12 @@ impl ShardMessage {
             | Self::CacheReport(_)
             | Self::CheckReadOnly { .. }
             | Self::MarkedSlots(_)
-            | Self::LostSlots(_) => RELEASE_0_6,
-            Self::PopHolders(_)
+            | Self::LostSlots(_)
+            | Self::PopHolders(_)
             | Self::Quiesce(_)
             | Self::Quiesced(_)
-            | Self::CommitStep(_, CommitStep::KeepLocks(_))
             | Self::MissedMessages { .. }
-            | Self::MissedEvents(_) => RELEASE_0_7,
-            Self::CommitStep(_, CommitStep::ReleaseUnconfirmed) => RELEASE_0_8,
-            Self::CommitStep(..) => PARALLEL_COMMIT,
+            | Self::MissedEvents(_) => 0,
         }
     }
 

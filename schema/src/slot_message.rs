@@ -118,8 +118,7 @@ impl Body {
         Self::Ack { last: Version::ZERO, member: false, epoch: 0, config: 0 };
 }
 
-/// What a [`SlotMessage`] carries besides its [`Body`] for the sake of replicas with disks. Nodes
-/// without [`DURABLE_VOTERS`](crate::features::DURABLE_VOTERS) neither send nor read it.
+/// What a [`SlotMessage`] carries besides its [`Body`] for the sake of replicas with disks.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum DiskInfo {
     /// Nothing. An acknowledgement then counts as durable: its sender never votes after a restart.

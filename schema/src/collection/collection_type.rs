@@ -76,8 +76,7 @@ impl CollectionType {
         }
     }
 
-    /// Whether Redis has this type in a module. Its elements are internal, and only nodes with
-    /// [`MODULE_TYPES`](crate::features::MODULE_TYPES) store them.
+    /// Whether Redis has this type in a module. Its elements are internal.
     #[inline]
     pub const fn is_module_type(self) -> bool {
         matches!(self, Self::Json | Self::Bloom)

@@ -52,7 +52,7 @@ pub fn write_hello(hello: &Hello<'_>, buffer: &mut Vec<u8>) {
 }
 
 /// As [`write_hello`], and names the ACL user that the password belongs to; empty for the default
-/// user. A node without [`USERS`](crate::features::USERS) in its welcome ignores the name.
+/// user.
 pub fn write_hello_as(user: &[u8], hello: &Hello<'_>, buffer: &mut Vec<u8>) {
     let mut message = Builder::new_default();
     let mut to = message.init_root::<wire::frame::Builder<'_>>().init_hello();

@@ -50,6 +50,8 @@ fn unpacked_words_max(packed: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use capnp::message::ReaderOptions;
+
     use super::*;
     use crate::arena::Arena;
     use crate::ids::{Era, NodeId, Slot, Term, Version};
@@ -58,22 +60,26 @@ mod tests {
 
     const LAST: Version = Version { term: Term(2), seq: 300 };
 
-    /// The sizes of a frame with `body` for 100 slots, without and with packing. Both must have the
-    /// same items.
-    fn sizes(body: &Body) -> [usize; 2] {
-        let frames = [false, true].map(|allows_packing| {
-            let (mut batch, mut frame, mut items) = (Batch::default(), Vec::new(), Vec::new());
-            batch.allow_packing(allows_packing);
-            for slot in (0..100).map(Slot::of_hash) {
-                let (era, term, body) = (Era::FIRST, LAST.term, body.clone());
-                batch.push_slot(SlotMessage { slot, era, term, body });
-            }
-            batch.write(&mut frame);
-            read(&frame, &mut Arena::default(), |item| items.push(format!("{item:?}"))).unwrap();
-            (frame.len(), items)
-        });
-        assert_eq!((frames[0].1.len(), &frames[0].1), (100, &frames[1].1));
-        frames.map(|(bytes, _)| bytes)
+    /// The bytes of a frame with `body` for 100 slots, before and after packing; `None` if the frame
+    /// is not packed.
+    fn sizes(body: &Body) -> Option<[usize; 2]> {
+        let (mut batch, mut frame, mut item_count) = (Batch::default(), Vec::new(), 0);
+        for slot in (0..100).map(Slot::of_hash) {
+            let (era, term, body) = (Era::FIRST, LAST.term, body.clone());
+            batch.push_slot(SlotMessage { slot, era, term, body });
+        }
+        batch.write(&mut frame);
+        read(&frame, &mut Arena::default(), |item| {
+            assert!(format!("{item:?}").contains(&format!("{body:?}")));
+            item_count += 1;
+        })
+        .unwrap();
+        assert_eq!(item_count, 100);
+        let message = capnp::serialize::read_message(&frame[..], ReaderOptions::new()).unwrap();
+        let root = message.get_root::<wire::frame::Reader<'_>>().unwrap();
+        let Ok(wire::frame::Batch(Ok(batch))) = root.which() else { panic!("no batch") };
+        let packed = batch.has_packed().then(|| batch.get_packed().unwrap())?;
+        Some([8 * open(packed).unwrap().size_in_words(), frame.len()])
     }
 
     fn append_of(kind: ChangeKind) -> Body {
@@ -90,7 +96,7 @@ mod tests {
             append_of(ChangeKind::Config(config.clone())),
             Body::Close { snapshot: 1, last: LAST, committed: LAST, config },
         ] {
-            let [plain, packed] = sizes(&body);
+            let [plain, packed] = sizes(&body).expect("the frame is packed");
             assert!(2 * packed < plain, "{packed} of {plain} bytes for {body:?}");
         }
     }
@@ -103,8 +109,7 @@ mod tests {
             Body::Piece { snapshot: 1, records: vec![1; 1000].into() },
             Body::Piece { snapshot: 1, records: vec![0; 190].into() },
         ] {
-            let [plain, packed] = sizes(&body);
-            assert_eq!(plain, packed, "{body:?}");
+            assert_eq!(sizes(&body), None, "{body:?}");
         }
     }
 

@@ -42,7 +42,6 @@ pub struct Batch {
     reply_chunks: Vec<(u64, Range<usize>)>,
     /// The memory in which frames are built. Reusing it saves allocating and zeroing it each time.
     scratch: Vec<u8>,
-    allows_packing: bool,
 }
 
 /// The most scratch memory that a link retains: enough for a busy turn.
@@ -155,11 +154,6 @@ impl Batch {
             + self.slot_message_bytes
             + 64 * (self.requests.len() + self.replies.len())
             + 40 * self.routes.len()
-    }
-
-    /// Sets whether the receiver has [`PACKED_BATCHES`](crate::features::PACKED_BATCHES).
-    pub fn allow_packing(&mut self, allows_packing: bool) {
-        self.allows_packing = allows_packing;
     }
 
     /// Adds a request; its body is copied.
@@ -356,8 +350,7 @@ impl Batch {
 
     fn should_pack(&self) -> bool {
         let items = self.slot_messages.len() + self.routes.len();
-        self.allows_packing
-            && items >= PACKED_ITEMS_MIN
+        items >= PACKED_ITEMS_MIN
             && self.bytes() <= items * PACKED_ITEM_BYTES_MAX
             && (!self.routes.is_empty()
                 || self

@@ -2,18 +2,18 @@
 
 use std::fs;
 
-use piccolo_schema::features::SUPPORTED;
-use piccolo_schema::release::{BITS_OF_0_4, Release};
+use piccolo_schema::features::{BASE, SUPPORTED};
+use piccolo_schema::release::Release;
 
 use crate::sources::{non_test_lines, product_files, report, root};
 
-/// The most bits for states of a node, such as `DATA_DIRECTORY`, that each later release may add.
-const STATE_BITS_PER_RELEASE_MAX: usize = 1;
+/// The most bits for states of a node, such as `DATA_DIRECTORY`, that the next release may add.
+const NEW_STATE_BITS_MAX: usize = 1;
 
 /// The feature bit of the next release. Only this bit keeps something new from all releases.
 const UNRELEASED_BIT: &str = "RELEASE_0_8";
 /// The variants of `ShardMessage` in release 0.7.0.
-const RELEASED_SHARD_MESSAGES: usize = 37;
+const RELEASED_SHARD_MESSAGES: usize = 35;
 /// The files that define what a directory stores, and how many lines define what 0.7.0 reads.
 const RELEASED_STORED_KINDS: [(&str, usize); 10] = [
     ("engine/core/src/register/table.rs", 6),
@@ -46,19 +46,15 @@ fn excess_bit(text: &str, supported: u64) -> Option<&str> {
         let parts = name.strip_prefix("RELEASE_").and_then(|it| it.split_once('_'));
         parts.is_some_and(|(a, b)| number(b).is_some() && (number(a), number(b)) <= version)
     };
-    let releases = constants(text).filter(|(name, _)| is_release(name)).count();
-    let (mut spent, mut states) = (0, 0);
-    for (name, value) in constants(text).filter(|(name, _)| *name != "SUPPORTED") {
+    let (mut spent, mut states) = (BASE, 0);
+    for (name, value) in constants(text).filter(|(name, _)| !["BASE", "SUPPORTED"].contains(name)) {
         let bit: u64 = match value.trim_end_matches(';') {
             "1" => 1,
-            release if is_release(release) => continue,
             value => value.strip_prefix("1 << ").and_then(number).map_or(0, |shift| 1 << shift),
         };
-        let is_new = bit & BITS_OF_0_4 == 0 && !is_release(name);
+        let is_new = bit & Release::OLDEST.features == 0 && !is_release(name);
         states += usize::from(is_new);
-        if bit & !spent == 0
-            || is_new && (bit & supported != 0 || states > releases * STATE_BITS_PER_RELEASE_MAX)
-        {
+        if bit & !spent == 0 || is_new && (bit & supported != 0 || states > NEW_STATE_BITS_MAX) {
             return Some(name);
         }
         spent |= bit;
@@ -69,19 +65,18 @@ fn excess_bit(text: &str, supported: u64) -> Option<&str> {
 #[test]
 fn a_release_spends_one_bit_on_its_capabilities() {
     let text = declarations();
-    assert_eq!(excess_bit(&text, SUPPORTED), None, "make it a name for the release's bit");
+    assert_eq!(excess_bit(&text, SUPPORTED), None, "use the release's bit");
 }
 
 #[test]
-fn the_limit_of_bits_allows_a_name_and_a_state_but_no_capability() {
+fn the_limit_of_bits_allows_a_state_but_no_capability() {
     let is_allowed = |values: &[&str], supported| {
         let lines = values.iter().map(|value| ["pub const A: u64 = ", value, ";\n"].concat());
-        let text = lines.collect::<String>() + "pub const RELEASE_0_5: u64 = 1 << 56;";
-        excess_bit(&text, supported).is_none()
+        excess_bit(&lines.collect::<String>(), supported).is_none()
     };
-    assert!(is_allowed(&["RELEASE_0_5", "RELEASE_0_5", "1 << 60"], 0));
-    assert!(!is_allowed(&["1 << 60"], 1 << 60));
-    assert!(!is_allowed(&["1 << 60", "1 << 61"], 0));
+    assert!(is_allowed(&["1 << 61"], 0));
+    assert!(!is_allowed(&["1 << 61"], 1 << 61));
+    assert!(!is_allowed(&["1 << 61", "1 << 62"], 0));
     assert!(!is_allowed(&["1 << 56"], 0) && !is_allowed(&["0x10"], 0));
 }
 
@@ -103,7 +98,7 @@ fn only_members_and_peers_mask_feature_bits_in_a_shard() {
         line.contains("members.features")
             || words.windows(3).any(|it| it[1] == "&" && (is_features(it[0]) || is_features(it[2])))
     };
-    assert!(masks("if bits & !USERS == 0") && masks("a.features & b") && !masks("a & b"));
+    assert!(masks("if bits & !CACHE == 0") && masks("a.features & b") && !masks("a & b"));
     report(&files, |_, text| {
         let found = non_test_lines(text).filter(|(_, line)| masks(line));
         found.map(|(at, _)| (at, "masks feature bits: ask Members::supports".to_owned())).collect()

@@ -38,7 +38,6 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
     batch.push_fetch(Fetch { id: 3, wanted: true });
     batch.push_part(4, b"part");
     let plain = written(|to| batch.write(to));
-    batch.allow_packing(true);
     for slot in (0..8).map(Slot::of_hash) {
         batch.push_route(Route { slot, era: Era::FIRST, term: Term(1), leader: NodeId(2) });
     }

@@ -32,8 +32,7 @@ impl Batch {
         let last = self.slot_messages.iter_mut().rposition(|(it, _)| long_records(it).is_some());
         if let Some(last) = last {
             let routes = std::mem::take(&mut self.routes);
-            let mut earlier =
-                Self { routes, allows_packing: self.allows_packing, ..Self::default() };
+            let mut earlier = Self { routes, ..Self::default() };
             for (mut message, info) in self.slot_messages.drain(..=last) {
                 self.slot_message_bytes -= super::slot_message_bytes(&message);
                 if let Some(records) = long_records(&mut message).map(std::mem::take) {

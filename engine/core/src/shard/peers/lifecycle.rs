@@ -171,7 +171,6 @@ impl Peers {
                 && let Some(peer) = self.nodes.find_mut(node)
             {
                 peer.features = welcome.features;
-                peer.link_state(lane).batch.allow_packing(true);
             }
             // A lazy link has dropped no message that would have to be repeated.
             self.events.extend((!was_lazy).then_some(LinkEvent::Opened(node, lane)));
