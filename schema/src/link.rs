@@ -10,7 +10,7 @@ mod packed;
 pub(crate) mod read;
 pub(crate) mod write;
 
-pub use read::{Malformed, read, read_with_additions};
+pub use read::{Malformed, read};
 pub use write::{
     Batch, write_challenge, write_hello, write_padding, write_proof, write_refusal,
     write_relay_hello, write_welcome,
@@ -124,28 +124,13 @@ pub enum Outcome<'a> {
 /// Who wrote the reply in an [`Outcome::Done`]. A script can return the text of any error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReplySource {
-    /// The sender does not say, as releases up to 0.3.0 do not.
+    /// The sender does not say.
     #[default]
     Unstated,
     /// The command or script.
     Command,
     /// The node, which reports an error in place of the command's reply.
     Cluster,
-}
-
-/// The fields of a message for which [`Item`], a released type, has no place.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Additions {
-    /// Of an [`Item::Slot`].
-    pub disk: DiskInfo,
-    /// Of an [`Item::Reply`].
-    pub reply_source: ReplySource,
-    /// Of an [`Item::Hello`]: the node to which the link is to be relayed, or `NodeId::NONE`.
-    pub relay_to: NodeId,
-    /// Of an [`Item::Request`]: its command is for a follower with a read permit.
-    pub is_follower_read: bool,
-    /// Of an [`Item::Request`].
-    pub validity: Validity,
 }
 
 /// Sent instead of a long reply, which stays on the replying node until it is fetched.
@@ -170,7 +155,12 @@ pub struct Fetch {
 #[derive(Debug)]
 pub enum Item<'a> {
     /// The first frame from the connecting node.
-    Hello(Hello),
+    Hello {
+        /// Who connects.
+        hello: Hello,
+        /// The node to which the link is to be relayed, or `NodeId::NONE`.
+        relay_to: NodeId,
+    },
     /// The first frame back, if the cluster has a key.
     Challenge(Challenge),
     /// The reply to the challenge: a MAC over the hello and the challenge.
@@ -182,9 +172,16 @@ pub enum Item<'a> {
     /// A prefetch hint: the slot and body of a request that follows in the same frame.
     Coming(Slot, &'a [u8]),
     /// A request to execute.
-    Request(Request<'a>),
+    Request {
+        /// What to execute.
+        request: Request<'a>,
+        /// In which term and until when it may take effect.
+        validity: Validity,
+        /// Its command is for a follower with a read permit.
+        is_follower_read: bool,
+    },
     /// The outcome of a request that this shard sent.
-    Reply(u64, Outcome<'a>),
+    Reply(u64, Outcome<'a>, ReplySource),
     /// The offer of a long reply to a request that this shard sent.
     Offer(Offer),
     /// The requester's decision on a long reply that this shard offered.
@@ -192,7 +189,7 @@ pub enum Item<'a> {
     /// The next chunk of a fetched reply, with the id of its request.
     Part(u64, &'a [u8]),
     /// A consensus message for the replica of a slot.
-    Slot(SlotMessage),
+    Slot(SlotMessage, DiskInfo),
     /// Who leads a slot, and in which era and term, as far as the sender knows.
     Route(Route),
     /// Digests of the sender's routes, one per range.

@@ -2,8 +2,8 @@
 
 use super::merge::MERGED_CHANGES_MAX;
 use super::{
-    Additions, Challenge, Fetch, Hello, Item, Offer, Outcome, ROUTE_RANGES, ReplySource, Request,
-    RequestKind, Validity, Welcome, packed,
+    Challenge, Fetch, Hello, Item, Offer, Outcome, ROUTE_RANGES, ReplySource, Request, RequestKind,
+    Validity, Welcome, packed,
 };
 use crate::arena::Arena;
 use crate::database::Database;
@@ -66,28 +66,13 @@ pub fn read(
     arena: &mut Arena,
     mut take: impl FnMut(Item<'_>),
 ) -> Result<(), Malformed> {
-    read_with_additions(frame, arena, |item, _| take(item))
-}
-
-/// As [`read`], and passes on the [`Additions`] of each item too.
-///
-/// # Errors
-///
-/// As [`read`].
-pub fn read_with_additions(
-    frame: &[u8],
-    arena: &mut Arena,
-    mut take_with_additions: impl FnMut(Item<'_>, Additions),
-) -> Result<(), Malformed> {
-    let mut take = |item: Item<'_>| take_with_additions(item, Additions::default());
     let message = framing::open(frame)?;
     let Ok(variant) = message.get_root::<wire::frame::Reader<'_>>()?.which() else { return Ok(()) };
     match variant {
         wire::frame::Hello(hello) => {
             let hello = hello?;
             let relay_to = NodeId(read_id(hello.get_relay_to()?));
-            let additions = Additions { relay_to, ..Additions::default() };
-            take_with_additions(Item::Hello(read_hello(hello)?), additions);
+            take(Item::Hello { hello: read_hello(hello)?, relay_to });
         }
         wire::frame::Challenge(challenge) => take(Item::Challenge(read_challenge(challenge?)?)),
         wire::frame::Proof(mac) => take(Item::Proof(read_id(mac?))),
@@ -103,7 +88,7 @@ pub fn read_with_additions(
                 let Ok(wire::frame::Batch(inner)) = inner else { return Ok(()) };
                 batch = inner?;
             }
-            read_batch(batch, arena, &mut take_with_additions)?;
+            read_batch(batch, arena, &mut take)?;
         }
     }
     Ok(())
@@ -140,19 +125,17 @@ fn read_welcome(welcome: wire::welcome::Reader<'_>) -> Result<Welcome, Malformed
 fn read_batch(
     batch: wire::batch::Reader<'_>,
     arena: &mut Arena,
-    take_with_additions: &mut impl FnMut(Item<'_>, Additions),
+    take: &mut impl FnMut(Item<'_>),
 ) -> Result<(), Malformed> {
-    let none = Additions::default();
     for route in batch.get_routes()? {
-        take_with_additions(Item::Route(read_route(route)?), none);
+        take(Item::Route(read_route(route)?));
     }
     arena.rewind();
     for message in batch.get_slots()? {
         let Ok(body) = message.which() else { continue };
-        let additions = Additions { disk: read_disk_info(message, &body)?, ..none };
-        take_with_additions(Item::Slot(read_slot_message(message, body, arena)?), additions);
+        let disk = read_disk_info(message, &body)?;
+        take(Item::Slot(read_slot_message(message, body, arena)?, disk));
     }
-    let mut take = |item: Item<'_>| take_with_additions(item, none);
     let requests = batch.get_requests()?;
     for request in requests {
         take(Item::Coming(read_slot(request.get_slot())?, request.get_body()?));
@@ -179,19 +162,12 @@ fn read_batch(
             body: request.get_body()?,
         };
         let is_follower_read = kind == wire::request::Kind::FollowerRead;
-        take_with_additions(
-            Item::Request(request),
-            Additions { is_follower_read, validity, ..none },
-        );
+        take(Item::Request { request, validity, is_follower_read });
     }
     for reply in batch.get_replies()? {
         let (outcome, reply_source) = read_reply(reply)?;
-        take_with_additions(
-            Item::Reply(reply.get_id(), outcome),
-            Additions { reply_source, ..none },
-        );
+        take(Item::Reply(reply.get_id(), outcome, reply_source));
     }
-    let mut take = |item: Item<'_>| take_with_additions(item, none);
     for offer in batch.get_offers()? {
         take(Item::Offer(Offer { id: offer.get_id(), bytes: offer.get_bytes() }));
     }

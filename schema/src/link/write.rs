@@ -722,8 +722,8 @@ mod tests {
             let bytes = frame_bytes(&buffer[at..]).unwrap().unwrap();
             assert!(bytes < FRAME_BYTES_TARGET + 4096);
             read(&buffer[at..at + bytes], &mut Arena::default(), |item| match item {
-                Item::Request(request) => requests.push((request.id, request.body.len())),
-                Item::Reply(id, Outcome::Done(body)) => replies.push((id, body.len())),
+                Item::Request { request, .. } => requests.push((request.id, request.body.len())),
+                Item::Reply(id, Outcome::Done(body), _) => replies.push((id, body.len())),
                 Item::RouteDigests(_) => digests += 1,
                 Item::Offer(offer) => offers.push((offer.id, offer.bytes)),
                 Item::Fetch(fetch) => fetches.push((fetch.id, fetch.wanted)),
@@ -769,7 +769,7 @@ mod tests {
         assert_eq!(
             decoded,
             [
-                format!("{:?}", Item::Hello(hello)),
+                format!("{:?}", Item::Hello { hello, relay_to: NodeId::NONE }),
                 format!("{:?}", Item::Challenge(challenge)),
                 format!("{:?}", Item::Proof(10)),
             ]

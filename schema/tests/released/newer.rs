@@ -35,9 +35,9 @@ fn decoded_items(frame: &[u8]) -> Vec<String> {
     let mut decoded_items = Vec::new();
     link::read(frame, &mut Arena::default(), |item| match item {
         Item::Coming(..) => {}
-        Item::Slot(message) => decoded_items.push(format!("{:?}", message.body)),
-        Item::Request(request) => decoded_items.push(format!("request {}", request.id)),
-        Item::Reply(id, Outcome::Unknown) => decoded_items.push(format!("fate of {id} unknown")),
+        Item::Slot(message, _) => decoded_items.push(format!("{:?}", message.body)),
+        Item::Request { request, .. } => decoded_items.push(format!("request {}", request.id)),
+        Item::Reply(id, Outcome::Unknown, _) => decoded_items.push(format!("fate of {id} unknown")),
         item => decoded_items.push(format!("{item:?}")),
     })
     .unwrap();

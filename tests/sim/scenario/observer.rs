@@ -7,7 +7,6 @@ use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::{self, Item, Outcome};
 use piccolo_schema::shard_message::ShardMessage::{self, PermitGrant, PermitRequest};
-use piccolo_schema::slot_message::DiskInfo;
 use piccolo_schema::time::Moment;
 
 use super::clients::Clients;
@@ -150,10 +149,10 @@ impl Observer {
         out: &mut Transcript,
     ) {
         let before = out.len();
-        link::read_with_additions(frame, &mut Arena::default(), |item, additions| {
-            let texts = self.describe_permits(&item).unwrap_or_else(|| {
-                self.describe(connection, &item, additions.disk).into_iter().collect()
-            });
+        link::read(frame, &mut Arena::default(), |item| {
+            let texts = self
+                .describe_permits(&item)
+                .unwrap_or_else(|| self.describe(connection, &item).into_iter().collect());
             for (slot, text) in texts {
                 let key = self.key_of(slot).filter(|_| self.watched.len() > 1);
                 let label = key.map(|key| format!("[{key}] ")).unwrap_or_default();
@@ -172,7 +171,7 @@ impl Observer {
 
     /// Returns `None` if the item is not about permits. One such item can concern several slots.
     fn describe_permits(&self, item: &Item<'_>) -> Option<Vec<(Slot, String)>> {
-        let Item::Request(request) = item else { return None };
+        let Item::Request { request, .. } = item else { return None };
         let message = ShardMessage::decode(request.body)
             .filter(|it| matches!(it, PermitRequest(_) | PermitGrant(_)))?;
         let slots = self.watched.iter().map(|it| it.1).filter(|_| self.shows(Topic::Permits));
@@ -181,23 +180,18 @@ impl Observer {
     }
 
     /// Returns `None` if the item is not shown.
-    fn describe(
-        &mut self,
-        connection: u64,
-        item: &Item<'_>,
-        disk: DiskInfo,
-    ) -> Option<(Slot, String)> {
+    fn describe(&mut self, connection: u64, item: &Item<'_>) -> Option<(Slot, String)> {
         let (id, outcome) = match item {
-            Item::Slot(message) if self.key_of(message.slot).is_some() => {
-                let (topics, text) = messages::slot_message(message, disk, &self.names);
+            Item::Slot(message, disk) if self.key_of(message.slot).is_some() => {
+                let (topics, text) = messages::slot_message(message, *disk, &self.names);
                 return topics.iter().any(|it| self.shows(*it)).then_some((message.slot, text));
             }
-            Item::Request(request) if self.key_of(request.slot).is_some() => {
+            Item::Request { request, .. } if self.key_of(request.slot).is_some() => {
                 let (topic, text) = messages::request(request.body);
                 self.requests.insert((connection, request.id), (topic, request.slot));
                 return self.shows(topic).then_some((request.slot, text));
             }
-            Item::Reply(id, outcome) => (*id, *outcome),
+            Item::Reply(id, outcome, _) => (*id, *outcome),
             Item::Part(id, bytes) => (*id, Outcome::Done(bytes)),
             _ => return None,
         };

@@ -4,7 +4,7 @@ use piccolo_schema::arena::Arena;
 use piccolo_schema::framing::frame_bytes;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::link;
-use piccolo_schema::link::{Additions, Item};
+use piccolo_schema::link::Item;
 use piccolo_schema::slot_message::{DiskInfo, SlotMessage};
 
 use crate::shard::clients::Clients;
@@ -100,14 +100,14 @@ impl InboundHandler<'_> {
         }
         let (mut records, mut result) =
             (std::mem::take(&mut self.buffers.change_record_arena), Ok(()));
-        let read = link::read_with_additions(frame, &mut records, |item, additions| {
+        let read = link::read(frame, &mut records, |item| {
             let buffered_max =
-                if matches!(item, Item::Slot(_)) { BUFFERED_MESSAGES_MAX } else { 1 };
+                if matches!(item, Item::Slot(..)) { BUFFERED_MESSAGES_MAX } else { 1 };
             if self.buffers.messages.len() >= buffered_max {
                 self.deliver_messages();
             }
             if result.is_ok() {
-                result = self.handle_link_frame_item(connection_id, item, additions);
+                result = self.handle_link_frame_item(connection_id, item);
             }
         });
         self.buffers.change_record_arena = records;
@@ -121,7 +121,6 @@ impl InboundHandler<'_> {
         &mut self,
         connection_id: ConnectionId,
         item: Item<'_>,
-        Additions { disk: info, reply_source, relay_to, is_follower_read, validity, .. }: Additions,
     ) -> Result<(), String> {
         let Self { clients: Clients { forwarder, connections, .. }, slots, env, .. } = self;
         let Some(remote) = env.peers.link_remote_end(connection_id) else { return Ok(()) };
@@ -131,7 +130,10 @@ impl InboundHandler<'_> {
                     slots.start_prefetch_for_request(&env.context, slot, body);
                 }
             }
-            (LinkRemoteEnd::Requester(source), Item::Request(request)) => {
+            (
+                LinkRemoteEnd::Requester(source),
+                Item::Request { request, validity, is_follower_read },
+            ) => {
                 slots.finish_prefetch();
                 let mut work =
                     SlotWorkRequest::from_request(&request, source, env.context.now.moment);
@@ -156,7 +158,7 @@ impl InboundHandler<'_> {
                     }
                 }
             }
-            (LinkRemoteEnd::Requester(RequestingShard { node, .. }), Item::Slot(message)) => {
+            (LinkRemoteEnd::Requester(RequestingShard { node, .. }), Item::Slot(message, info)) => {
                 match slots.partition.sibling_shard_of(message.slot) {
                     None => self.buffers.messages.push((node, message, info)),
                     Some(sibling) => {
@@ -173,7 +175,7 @@ impl InboundHandler<'_> {
             (LinkRemoteEnd::Requester(source), Item::RouteDigests(theirs)) => {
                 route_digests::answer(slots, env, source, &theirs);
             }
-            (LinkRemoteEnd::Responder(..), Item::Reply(id, outcome)) => {
+            (LinkRemoteEnd::Responder(..), Item::Reply(id, outcome, reply_source)) => {
                 let answer = Answer::from_link(outcome, reply_source);
                 self.clients.io(slots, env).on_answer(id, answer);
             }
@@ -184,12 +186,7 @@ impl InboundHandler<'_> {
                 forwarder.on_reply_chunk(connections, &mut env.context, id, part);
             }
             (_, item) => {
-                return env.peers.handle_handshake(
-                    &mut env.context,
-                    connection_id,
-                    &item,
-                    relay_to,
-                );
+                return env.peers.handle_handshake(&mut env.context, connection_id, &item);
             }
         }
         Ok(())

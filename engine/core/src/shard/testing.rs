@@ -127,7 +127,7 @@ pub(super) fn link_responses(shard: &mut Shard, link: ConnectionId) -> Vec<LinkR
 /// Appends a response. The parts of a long reply are joined.
 fn add_response(responses: &mut Vec<LinkResponse>, item: &Item<'_>) {
     match *item {
-        Item::Reply(id, Outcome::Done(reply)) => {
+        Item::Reply(id, Outcome::Done(reply), _) => {
             responses.push(LinkResponse::Reply(id, reply.to_vec()));
         }
         Item::Part(id, part) => {

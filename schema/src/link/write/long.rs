@@ -140,7 +140,7 @@ mod tests {
     use crate::database::Database;
     use crate::framing::frame_bytes;
     use crate::ids::{Era, Slot, Term, Version};
-    use crate::link::{RequestKind, read_with_additions};
+    use crate::link::{RequestKind, read};
 
     fn payload(bytes: usize) -> Bytes {
         (0..bytes).map(|at| b'a' + (at % 23) as u8).collect()
@@ -165,8 +165,8 @@ mod tests {
         let mut items = Vec::new();
         while let Some(bytes) = frame_bytes(frames).unwrap() {
             let frame = frames.split_off(..bytes).unwrap();
-            read_with_additions(frame, &mut Arena::default(), |item, additions| {
-                items.push(format!("{item:?} {additions:?}"));
+            read(frame, &mut Arena::default(), |item| {
+                items.push(format!("{item:?}"));
             })
             .unwrap();
         }

@@ -144,8 +144,8 @@ impl Scenario {
             while let Some(frame) =
                 frame_bytes(rest).expect("frames").and_then(|it| rest.split_off(..it))
             {
-                link::read_with_additions(frame, &mut Arena::default(), |item, _| {
-                    let Item::Request(request) = item else { return };
+                link::read(frame, &mut Arena::default(), |item| {
+                    let Item::Request { request, .. } = item else { return };
                     match ShardMessage::decode(request.body) {
                         Some(ShardMessage::PermitRequest(_) | ShardMessage::PermitGrant(_)) => {
                             for_permits += 1;

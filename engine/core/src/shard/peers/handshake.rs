@@ -85,7 +85,7 @@ impl Handshake {
     ) -> Result<(), String> {
         let out = &mut link.outbox.bytes;
         match (&mut link.direction, item) {
-            (Direction::In(link), Item::Hello(hello))
+            (Direction::In(link), Item::Hello { hello, .. })
                 if link.source.is_none() && link.pending_challenge.is_none() =>
             {
                 self.on_hello(context, link, hello, out)

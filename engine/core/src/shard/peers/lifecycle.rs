@@ -137,14 +137,13 @@ impl Peers {
         context: &mut Context,
         connection_id: ConnectionId,
         item: &Item<'_>,
-        relay_to: NodeId,
     ) -> Result<(), String> {
         let Some(link) = self.links.mark_dirty(connection_id) else { return Ok(()) };
         self.handshake.handle_message(context, link, item)?;
         match &mut link.direction {
             Direction::In(inbound) => {
-                if relay_to.is_some() {
-                    inbound.relay_to = relay_to;
+                if let Item::Hello { relay_to, .. } = item {
+                    inbound.relay_to = *relay_to;
                 }
                 let to = inbound.relay_to;
                 match inbound.source {

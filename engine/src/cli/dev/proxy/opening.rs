@@ -38,9 +38,9 @@ impl Opening {
             };
             let frame;
             (frame, rest) = rest.split_at_checked(bytes?)?;
-            drop(link::read_with_additions(frame, &mut Arena::default(), |item, additions| {
-                if let Item::Hello(hello) = item {
-                    found = Some((hello.from, additions.relay_to.is_some()));
+            drop(link::read(frame, &mut Arena::default(), |item| {
+                if let Item::Hello { hello, relay_to } = item {
+                    found = Some((hello.from, relay_to.is_some()));
                 }
             }));
         }

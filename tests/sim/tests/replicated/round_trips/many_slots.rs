@@ -85,8 +85,8 @@ impl Cluster {
             while let Some(frame) =
                 frame_bytes(rest).expect("frames").and_then(|it| rest.split_off(..it))
             {
-                link::read_with_additions(frame, &mut Arena::default(), |item, _| {
-                    if let Item::Request(request) = item
+                link::read(frame, &mut Arena::default(), |item| {
+                    if let Item::Request { request, .. } = item
                         && !request.body.ends_with(b"PING\r\n")
                     {
                         let start =
