@@ -23,10 +23,6 @@ pub struct RoomRequest {
     pub bytes: u64,
     /// The part of `bytes` that the leader cannot evict.
     pub unevictable_bytes: u64,
-    /// What a node of 0.4.0 needs on top of `bytes`.
-    pub saved_bytes: u64,
-    /// The same for `unevictable_bytes`.
-    pub saved_unevictable_bytes: u64,
 }
 
 /// The answer to a [`RoomRequest`].
@@ -41,25 +37,19 @@ pub enum RoomAnswer {
 }
 
 impl RoomRequest {
-    /// A request with these fields.
-    pub const fn new(purpose: Purpose, bytes: u64, unevictable_bytes: u64) -> Self {
-        Self { purpose, bytes, unevictable_bytes, saved_bytes: 0, saved_unevictable_bytes: 0 }
-    }
-
     pub(crate) fn read(from: room_request::Reader<'_>) -> Self {
         let purpose = match from.get_purpose() {
             Ok(room_request::Purpose::Placement) | Err(_) => Purpose::Placement,
             Ok(room_request::Purpose::SecondVoter) => Purpose::SecondVoter,
             Ok(room_request::Purpose::Return) => Purpose::Return,
         };
+        // The sizes include what compression saves. Only release 0.7.0 sends this.
         let (saved_bytes, saved_unevictable_bytes) =
             (from.get_saved_bytes(), from.get_saved_unevictable_bytes());
         Self {
             purpose,
             bytes: from.get_bytes().saturating_sub(saved_bytes),
             unevictable_bytes: from.get_unevictable_bytes().saturating_sub(saved_unevictable_bytes),
-            saved_bytes,
-            saved_unevictable_bytes,
         }
     }
 
@@ -69,12 +59,8 @@ impl RoomRequest {
             Purpose::SecondVoter => room_request::Purpose::SecondVoter,
             Purpose::Return => room_request::Purpose::Return,
         });
-        to.set_bytes(self.bytes.saturating_add(self.saved_bytes));
-        to.set_unevictable_bytes(
-            self.unevictable_bytes.saturating_add(self.saved_unevictable_bytes),
-        );
-        to.set_saved_bytes(self.saved_bytes);
-        to.set_saved_unevictable_bytes(self.saved_unevictable_bytes);
+        to.set_bytes(self.bytes);
+        to.set_unevictable_bytes(self.unevictable_bytes);
     }
 }
 
@@ -101,13 +87,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_receiver_of_an_older_release_reads_the_uncompressed_sizes() {
-        let mut request = RoomRequest::new(Purpose::Placement, 2, 1);
-        (request.saved_bytes, request.saved_unevictable_bytes) = (40, 30);
+    fn the_sizes_from_release_0_7_lose_what_compression_saves() {
         let mut message = capnp::message::Builder::new_default();
-        request.write(message.init_root());
-        let wire: room_request::Reader<'_> = message.get_root_as_reader().unwrap();
-        assert_eq!((wire.get_bytes(), wire.get_unevictable_bytes()), (42, 31));
-        assert_eq!(RoomRequest::read(wire), request);
+        let mut wire: room_request::Builder<'_> = message.init_root();
+        wire.set_bytes(42);
+        wire.set_unevictable_bytes(31);
+        wire.set_saved_bytes(40);
+        wire.set_saved_unevictable_bytes(30);
+        let request = RoomRequest::read(wire.into_reader());
+        assert_eq!((request.bytes, request.unevictable_bytes), (2, 1));
     }
 }

@@ -41,7 +41,7 @@ pub(crate) struct Rates {
 }
 
 impl Pace {
-    /// The pace with this number in a node's report. An older release reports 0.
+    /// The pace with this number in a node's report.
     pub(crate) fn from_number(number: u8) -> Self {
         let all = [Self::Least, Self::Low, Self::Medium, Self::Full, Self::Idle];
         all.into_iter().find(|it| *it as u8 == number).unwrap_or_default()

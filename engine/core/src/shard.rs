@@ -423,7 +423,6 @@ impl Shard {
             Control::Members(members) => self.set_members(members),
             Control::Supported { by, epoch } => slots.on_lease_epoch_changed(env, by, epoch),
             Control::Wish(target) => self.set_target(target),
-            Control::PauseMoves(paused) => maintenance.migrations.queue.is_paused = paused,
             Control::EndClients => {
                 env.context.shutdown_began_at.get_or_insert(env.context.now.moment);
                 clients.pause_or_resume_pops(slots, env);

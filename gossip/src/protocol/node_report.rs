@@ -9,12 +9,12 @@ use super::hot_slots::HotSlotReport;
 use super::report::Report;
 use super::worker::WorkerName;
 
-/// A node's status: a [`Report`], to which it dereferences, and the fields that were added after
-/// that type was released. Those have their default values in the report of an older node.
+/// A node's status: a [`Report`], to which it dereferences, and the fields that only Piccolo's
+/// own nodes use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct NodeReport {
-    /// The fields of release 0.3.0.
+    /// What heartbeat events carry.
     pub base: Report,
     /// How slow it is, from 0 to 100.
     pub slow_score: u8,

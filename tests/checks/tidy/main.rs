@@ -276,7 +276,7 @@ fn pure_code_does_no_io() {
     let pure: Vec<TrackedFile> = product_files()
         .into_iter()
         .filter(|file| PURE.iter().any(|folder| file.path.starts_with(&format!("{folder}/src/"))))
-        // `Token::read` is released API, and has to be in the crate of its type.
+        // `Token::read` has to be in the crate of its type.
         .filter(|file| !file.is_test() && file.path != "engine/admin-api/src/token.rs")
         .collect();
     assert!(pure.len() > 10, "the list PURE no longer matches the tree");

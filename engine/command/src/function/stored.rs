@@ -6,7 +6,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Keyspace;
-use piccolo_store::{KeyHasher, Tables, records};
+use piccolo_store::records;
 use rapidhash::v3::rapidhash_v3;
 
 use super::message::Update;
@@ -44,14 +44,6 @@ fn head<'a>(keyspace: &'a Keyspace<'_>) -> Option<Head<'a>> {
     let (previous, changed_names) = rest.split_first_chunk()?;
     let [version, previous_version] = [*version, *previous].map(u64::from_le_bytes);
     Some(Head { version, previous_version, changed_names })
-}
-
-/// Whether these tables hold a library.
-pub fn has_libraries(tables: &Tables, hasher: &KeyHasher) -> bool {
-    tables.iter().any(|(database, table)| {
-        database == Database::SYSTEM
-            && table.any_entry(hasher, |entry| entry.key.starts_with(LIBRARY_PREFIX))
-    })
 }
 
 /// Whether the records of a change store or delete a library.

@@ -117,11 +117,6 @@ fn is_urgent_report_change(before: &NodeReport, after: &NodeReport) -> bool {
 }
 
 impl Node {
-    /// As [`Self::set_report`], with the fields of release 0.3.0 only.
-    pub fn report(&mut self, report: Report) {
-        self.set_report(report.into());
-    }
-
     /// Takes this node's new health report, which heartbeats carry to the peers. The node itself
     /// fills in readiness, the pause counter, and the health of its disk, links and shards. Also
     /// logs when slots become under-replicated or recover.
@@ -213,7 +208,7 @@ impl Node {
         }
     }
 
-    /// As [`Self::node_reports`], with the fields of release 0.3.0 only.
+    /// As [`Self::node_reports`], with only the fields of each [`Report`].
     pub fn reports(&self) -> impl Iterator<Item = (NodeId, &Report)> {
         self.node_reports().map(|(node, report)| (node, &report.base))
     }

@@ -23,7 +23,7 @@ use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::spec::Flags;
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
-use piccolo_schema::features::{RELEASE_0_6, SUPPORTED};
+use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
@@ -217,11 +217,6 @@ impl Context {
             script_time_max: self.settings.script_time_max,
             index_bytes: Some(self.counters.index_bytes.clone()),
         };
-    }
-
-    /// Whether every member that runs, or may return, has release 0.6.0 or later.
-    pub(crate) fn all_members_have_0_6(&self) -> bool {
-        self.members.supports(RELEASE_0_6)
     }
 
     /// The error for `command` if it writes, and the setting `read-only` is on.

@@ -51,6 +51,11 @@ pub struct Probe<'a> {
 }
 
 impl<'a> Probe<'a> {
+    /// The replicas that are on the shard's disk, but in no group.
+    pub fn inactive_replicas(&self) -> u64 {
+        self.slots.inactive_replica_count()
+    }
+
     /// The replica of a slot of this shard, if there is one.
     pub fn slot(&self, slot: Slot) -> Option<SlotProbe<'a>> {
         if self.slots.shard_of(slot) != self.env.context.index {

@@ -1,4 +1,4 @@
-//! The released type through which other crates read and store the table of either register.
+//! The type through which other crates read and store the table of either register.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! network, and the tests stand in for their shards.
 
 use piccolo_admin_api::verdict::{Grade, Verdict};
-use piccolo_core::node::{Node, NodeAction, NodeConfig, Observed, Persistence};
+use piccolo_core::node::{Node, NodeAction, NodeConfig, NodeOutput, Observed, Persistence};
 use piccolo_gossip::{Config, Gossip, Me, Report, Start};
 use piccolo_schema::features::{DATA_DIRECTORY, STORES_VOTES, SUPPORTED};
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
@@ -37,7 +37,7 @@ impl Cluster {
             self.now = self.now + seconds(1) / 100;
             for (index, led) in led.into_iter().enumerate().take(self.nodes.len()) {
                 self.nodes[index].observe(self.now, Observed::default());
-                self.nodes[index].report(Report { led, ..Report::default() });
+                self.nodes[index].set_report(Report { led, ..Report::default() }.into());
                 self.nodes[index].advance(self.now);
                 self.perform_actions(index);
             }
@@ -45,7 +45,8 @@ impl Cluster {
     }
 
     fn perform_actions(&mut self, index: usize) {
-        while let Some(action) = self.nodes[index].next_action() {
+        while let Some(output) = self.nodes[index].next_output() {
+            let NodeOutput::Action(action) = output else { continue };
             match action {
                 NodeAction::Send { to, datagram } => {
                     let mut nodes = self.nodes.iter_mut().zip(1..);

@@ -3,7 +3,7 @@
 
 mod second_fault;
 
-use piccolo_core::node::{Observed, Persistence, Stop};
+use piccolo_core::node::{Persistence, Stop};
 use piccolo_gossip::Fatal;
 use piccolo_schema::ids::Slot;
 use piccolo_sim::cluster::StartMode;
@@ -80,7 +80,8 @@ fn migrated_slots_are_dropped_from_disk_without_client_errors() {
         world.settle(60 * SECOND);
         world.drain_clients();
         world.run_until("all shelves are empty", 10 * SECOND, |world| {
-            (0..4).all(|host| Observed::of(&world.instance(host).shared, 0).shelved == 0)
+            let mut shards = (0..4).flat_map(|host| &world.instance(host).shards);
+            shards.all(|it| it.shard.probe().inactive_replicas() == 0)
         });
         outage(&mut world, &[0, 1, 2, 3]);
         world.settle(60 * SECOND);

@@ -73,8 +73,6 @@ pub enum Control {
     },
     /// The new target placement of slots.
     Wish(Arc<TargetPlacement>),
-    /// Pauses or resumes rebalancing. Urgent migrations, where keys are at risk, are never paused.
-    PauseMoves(bool),
     /// The node is stopping: answer the commands already received, then close client connections.
     EndClients,
 }

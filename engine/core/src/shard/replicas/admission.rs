@@ -115,7 +115,7 @@ impl<O: Observer> Replicas<O> {
             Purpose::Placement
         };
         let unevictable = unevictable_bytes(tables, context.memory.policy);
-        Some(RoomRequest::new(purpose, tables.bytes() as u64, unevictable))
+        Some(RoomRequest { purpose, bytes: tables.bytes() as u64, unevictable_bytes: unevictable })
     }
 
     /// Handles a node's answer to a request for room.

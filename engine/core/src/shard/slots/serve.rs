@@ -463,18 +463,6 @@ mod tests {
         assert_eq!(keys_after(now.moment + Duration::from_millis(1)), 1);
     }
 
-    /// The old member could not decode the change, and would lose everything else in it too.
-    #[test]
-    fn an_old_member_cannot_have_a_key_copied_to_another_database() {
-        let mut shard = leader(Now::default());
-        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
-        shard.env.context.replace_members(Members { peers, ..Members::default() }.into());
-        let transaction = [&[&b"SET"[..], b"k", b"v"][..], &[b"COPY", b"k", b"k", b"DB", b"2"]];
-        let body = transaction.map(protocol::encode_command).concat();
-        serve(&mut shard, NO_REQUEST, &work(b"k", RequestKind::Unit, &body));
-        assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 1);
-    }
-
     /// An oversized frame would close the link, and fail the other requests on it.
     #[test]
     fn a_reply_longer_than_a_frame_is_an_error_and_the_link_stays() {

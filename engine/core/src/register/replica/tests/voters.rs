@@ -3,7 +3,7 @@
 use super::cluster::GRACE;
 use super::{Cluster, SECOND, set_user};
 use crate::register::{MemberView, Presence};
-use crate::users::UserTable;
+use crate::users::Users;
 
 /// A cluster that has the user `u`.
 fn with_user(count: usize, edit: impl Fn(&mut MemberView)) -> Cluster {
@@ -175,7 +175,7 @@ fn after_an_outage_a_table_without_voters_waits_for_every_member() {
     for at in 0..5 {
         cluster.end(at, Presence::Dead);
         let stored = &cluster.disks[at];
-        cluster.disks[at] = stored.with_value(UserTable::clone(stored)).into();
+        cluster.disks[at] = stored.with_value(Users::clone(stored)).into();
     }
     (0..3).for_each(|at| cluster.restart(at));
     assert_refuses(&mut cluster, 0);
