@@ -238,7 +238,7 @@ impl Startup {
             admin::AdminSocket { listener, access: self.access.clone() },
             view.clone(),
             requests.clone(),
-            Metrics::with_tls(view.clone(), self.shard_counters.clone(), self.tls.clone()),
+            Metrics::new(view.clone(), self.shard_counters.clone(), self.tls.clone()),
             admin::Limits { connections_max, ..admin::Limits::default() },
             self.tls.clone(),
         );

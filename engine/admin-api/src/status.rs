@@ -422,15 +422,6 @@ impl Status {
         let ranges = self.slots.iter().filter(|range| predicate(range.leader.as_ref()));
         ranges.map(|range| u32::from(range.last - range.first) + 1).sum()
     }
-
-    /// Whether another member could take over this node's slots. Suspect members do not count: they
-    /// may be dead, which will soon be known.
-    pub fn has_live_peer(&self) -> bool {
-        let live_states = [MemberState::Joining, MemberState::Alive];
-        self.members
-            .iter()
-            .any(|member| member.name != self.name && live_states.contains(&member.state))
-    }
 }
 
 #[cfg(test)]

@@ -42,11 +42,7 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     /// The metrics of the node that publishes `view` and `shard_counters`.
-    pub(crate) fn new(view: Arc<View>, shard_counters: Arc<[SharedCounters]>) -> Self {
-        Self::with_tls(view, shard_counters, Arc::default())
-    }
-
-    pub(crate) fn with_tls(
+    pub(crate) fn new(
         view: Arc<View>,
         shard_counters: Arc<[SharedCounters]>,
         tls: Arc<NodeTls>,

@@ -104,7 +104,7 @@ impl Admin {
         };
         let requests = Arc::new(Requests::new(wake));
         let shared: Arc<[SharedCounters]> = [SharedCounters::default()].into();
-        let metrics = Metrics::new(Arc::clone(&view), shared);
+        let metrics = Metrics::new(Arc::clone(&view), shared, Arc::default());
         let socket = AdminSocket { listener, access: Access::default() };
         let handle = start(
             socket,
@@ -406,7 +406,7 @@ fn a_leave_cannot_be_canceled_after_a_stop() {
     let admin = Admin::start(Limits::default());
     admin.view.publish(Status { leaving: true, ..status() });
     assert_eq!(admin.request("POST", "/v1/node/leave/cancel").status, 202);
-    assert_eq!(admin.requests.pop(), Some(requests::Request::CancelLeave));
+    assert_eq!(admin.requests.pop(), Some(Request::CancelLeave));
     admin.requests.on_stop();
     assert_eq!(admin.request("POST", "/v1/node/leave/cancel").status, 409);
     assert_eq!(admin.requests.pop(), None);

@@ -98,7 +98,8 @@ fn changing_node(status: Status) -> (String, AdminHandle, Arc<Requests>, Arc<Vie
     let address = listener.local_addr().unwrap().to_string();
     let requests = Arc::new(Requests::new(|| {}));
     let view = Arc::new(View::new(status));
-    let metrics = Metrics::new(Arc::clone(&view), [SharedCounters::default()].into());
+    let metrics =
+        Metrics::new(Arc::clone(&view), [SharedCounters::default()].into(), Arc::default());
     let (socket, limits) = (AdminSocket { listener, access: Access::default() }, Limits::default());
     let handle =
         start(socket, Arc::clone(&view), Arc::clone(&requests), metrics, limits, Arc::default());

@@ -47,13 +47,7 @@ fn view() -> RingView {
     ];
     let members = DetailedMember::all(&members, &BTreeMap::new());
     let keys = |member: &MemberStatus| (member.name != "ben").then_some(1234);
-    RingView {
-        nodes: compute_node_shares(&ring, &slots, &members, keys),
-        ring,
-        ring_leaders: Vec::new(),
-        slots,
-        home: None,
-    }
+    RingView { nodes: compute_node_shares(&ring, &slots, &members, keys), ring, slots, home: None }
 }
 
 fn drawn(columns: usize, colored: bool) -> String {

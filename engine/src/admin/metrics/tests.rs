@@ -105,7 +105,7 @@ fn text(shared: &Arc<[SharedCounters]>) -> String {
 
 fn text_with(status: Status, shared: &Arc<[SharedCounters]>) -> String {
     let view = Arc::new(View::new(status));
-    let reply = Metrics::new(view, shared.clone()).reply(&HeaderMap::new());
+    let reply = Metrics::new(view, shared.clone(), Arc::default()).reply(&HeaderMap::new());
     assert_eq!(reply.headers()["content-type"], "text/plain; version=0.0.4");
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let body = runtime.block_on(reply.into_body().collect()).unwrap().to_bytes();

@@ -25,8 +25,8 @@ fn describe_failed_load(dump: &Path, error: &LoadError) -> String {
         LoadError::ExcludedDatabase(last) => {
             format!("cannot load {dump}: {error}: set that to {} or more", last.number() + 1)
         }
-        why => format!(
-            "cannot load {dump} ({why}): make room for it in `maxmemory` and on the disk, or move \
+        LoadError::Refused(_) => format!(
+            "cannot load {dump} ({error}): make room for it in `maxmemory` and on the disk, or move \
              the file away to start without its keys"
         ),
     }

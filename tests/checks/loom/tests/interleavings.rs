@@ -5,7 +5,6 @@
 #![cfg(test)]
 
 #[path = "../../../../engine/src/io/sleep_flag.rs"]
-#[expect(unreachable_pub, reason = "a module of another crate, compiled into this one")]
 mod sleep_flag;
 
 #[path = "../../../../engine/core/src/lease_grants/atomic_lease.rs"]
