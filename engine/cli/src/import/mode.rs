@@ -49,7 +49,7 @@ pub(super) fn make_source_optional(argument: Arg) -> Arg {
     argument.required(false).required_unless_present(flag).default_value_if(flag, "true", "")
 }
 
-/// Runs the import. `--follow` handles `SIGINT`, `SIGTERM` and `SIGHUP` for the rest of the process.
+/// Runs the import. `--follow` handles `SIGINT`, `SIGTERM` and `SIGHUP` until the process exits.
 ///
 /// # Errors
 ///

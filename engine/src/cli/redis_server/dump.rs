@@ -26,8 +26,8 @@ fn describe_failed_load(dump: &Path, error: &LoadError) -> String {
             format!("cannot load {dump}: {error}: set that to {} or more", last.number() + 1)
         }
         LoadError::Refused(_) => format!(
-            "cannot load {dump} ({error}): make room for it in `maxmemory` and on the disk, or move \
-             the file away to start without its keys"
+            "cannot load {dump} ({error}): make room for it in `maxmemory` and on the disk, or \
+             move the file away to start without its keys"
         ),
     }
 }
