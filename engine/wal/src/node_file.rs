@@ -59,6 +59,8 @@ pub struct NodeFile {
     pub(super) votes: StoredVotes,
     /// The copy that is written first: while it may be broken, the other one must stay whole.
     first_copy_to_write: usize,
+    /// For each copy: whether its directory entry is known to be durable.
+    has_durable_name: [bool; 2],
 }
 
 impl NodeFile {
@@ -76,6 +78,7 @@ impl NodeFile {
             last_instance: None,
             votes: StoredVotes::None,
             first_copy_to_write: 0,
+            has_durable_name: [false; 2],
         }
     }
 
@@ -131,6 +134,7 @@ impl NodeFile {
             roster: Roster { cluster, members: read_members(fields)? },
             last_instance: None,
             first_copy_to_write,
+            has_durable_name: [false; 2],
         })
     }
 
@@ -187,12 +191,20 @@ impl NodeFile {
             bytes.extend(checksum(&bytes, 0).to_le_bytes());
         }
         for _ in FILE_NAMES {
+            let copy = self.first_copy_to_write;
+            let name = FILE_NAMES[copy];
             // Reopen by name: the open file may have been deleted.
-            directory.close(FILE_NAMES[self.first_copy_to_write]);
-            directory.write(FILE_NAMES[self.first_copy_to_write], 0, &bytes)?;
-            directory.sync(FILE_NAMES[self.first_copy_to_write])?;
-            directory.sync_names()?;
-            self.first_copy_to_write = 1 - self.first_copy_to_write;
+            directory.close(name);
+            self.has_durable_name[copy] &= directory.open(name).is_ok();
+            // Only a write that opens the file checks that the directory is still this node's.
+            directory.close(name);
+            directory.write(name, 0, &bytes)?;
+            directory.sync(name)?;
+            if !self.has_durable_name[copy] {
+                directory.sync_names()?;
+                self.has_durable_name[copy] = true;
+            }
+            self.first_copy_to_write = 1 - copy;
         }
         Ok(())
     }

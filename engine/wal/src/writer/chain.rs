@@ -147,6 +147,10 @@ impl<D: Directory> SegmentChain<D> {
     /// segment, writes the `node` file, and deletes segments that are not live. So no block is
     /// written before the directory has the current format.
     pub(super) fn begin_segment(&mut self) -> io::Result<u64> {
+        self.replace_open_segment(false)
+    }
+
+    fn replace_open_segment(&mut self, begins_rewrite: bool) -> io::Result<u64> {
         self.close_segment();
         let number = self
             .closed_segment_sizes
@@ -160,6 +164,9 @@ impl<D: Directory> SegmentChain<D> {
         self.directory.rename(TEMP_SEGMENT_NAME, &name)?;
         self.directory.sync_names()?;
         self.node_file.live_segment_numbers.end = number + 1;
+        if begins_rewrite {
+            self.node_file.rewrite_first_segment = number;
+        }
         self.delete_segments_before(self.node_file.live_segment_numbers.start)?;
         let bytes = SEGMENT_HEADER_BYTES as u64;
         self.open_segment = Some(OpenSegment {
@@ -177,9 +184,7 @@ impl<D: Directory> SegmentChain<D> {
     /// Starts the first segment of a rewrite, and records it for the next instance. Returns its
     /// number.
     pub(super) fn begin_rewrite(&mut self) -> io::Result<u64> {
-        self.node_file.rewrite_first_segment = self.begin_segment()?;
-        self.node_file.write(&mut self.directory)?;
-        Ok(self.node_file.rewrite_first_segment)
+        self.replace_open_segment(true)
     }
 
     /// The first segment of a rewrite that the previous instance started, and the bytes since.
