@@ -100,7 +100,9 @@ impl Situation<'_> {
                 .map(|it| grade_if(has_followers).finding(format!("{it} for a restart{progress}"))),
             phrase(&stopped, "is stopped", "are stopped").map(|it| {
                 let text = format!("{it}, and expected to restart within --down-grace");
-                grade_if(lacks_replicas).finding(text)
+                // The reports count the missing replicas only a moment after the stop.
+                let has_too_few_nodes = self.running_nodes() < self.cluster.copies as usize;
+                grade_if(lacks_replicas || has_followers && has_too_few_nodes).finding(text)
             }),
             phrase(&restarted, "has restarted, and is", "have restarted, and are").map(|it| {
                 grade_if(may_lack_replicas).finding(format!("{it} catching up{progress}"))

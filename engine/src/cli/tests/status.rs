@@ -249,7 +249,10 @@ fn a_stopped_member_is_expected_back() {
     restarting.members[1].state = MemberState::Stopped;
     restarting.nodes.truncate(1);
     restarting.slots[0].leader = Some("anna".into());
-    (restarting.nodes[0].slots_led, restarting.nodes[0].slots_short_of_copies) = (16384, 16384);
+    restarting.nodes[0].slots_led = 16384;
+    let before_the_count = status_text(restarting.clone());
+    assert!(before_the_count.starts_with("DEGRADED: ben is stopped"), "{before_the_count}");
+    restarting.nodes[0].slots_short_of_copies = 16384;
     let text = status_text(restarting);
     let first_line = "DEGRADED: ben is stopped, and expected to restart within --down-grace; \
                       also, 16384 slots lack replicas\n";
