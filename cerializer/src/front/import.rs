@@ -58,9 +58,10 @@ struct ImportedKeyCounts {
 impl ImportedKeyCounts {
     /// The request has not said what should happen to the keys that were kept.
     fn conflict(&self) -> Problem {
+        let left_out = self.left_out.map(|it| format!(", {it} left out")).unwrap_or_default();
         let detail = format!(
-            "existing keys were left unchanged ({} kept, {} imported): add ?existing=replace to \
-             overwrite them, or ?existing=keep to accept that",
+            "existing keys were left unchanged ({} kept, {} imported{left_out}): add \
+             ?existing=replace to overwrite them, or ?existing=keep to accept that",
             self.kept, self.imported
         );
         Problem::new(Kind::KeysExist, detail)

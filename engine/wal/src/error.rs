@@ -22,8 +22,9 @@ pub enum DiskError {
     #[error("{0}")]
     Io(#[from] io::Error),
     /// The process lacks permission for the directory.
-    #[error("{error}: {} belongs to user {owner}, and this process runs as user {user}; make user \
-             {user} the owner of all files (chown -R), or use another directory", .path.display())]
+    #[error("{error}: {} belongs to user {owner}, and this process runs as user {user}; use \
+             another directory, or if this one is only for Piccolo, make user {user} the owner of \
+             its files", .path.display())]
     Forbidden {
         /// The error from the operating system.
         error: io::Error,
