@@ -5,11 +5,10 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use clap::{ArgMatches, Args, Command};
+use clap::{Args, Command};
 use toml::{Table, Value};
 
 use crate::exit::one_line;
-use crate::logger::LogFormat;
 
 /// Maximum size of a configuration file: far above the longest list of nodes, but small enough to
 /// be harmless if `--config` names the wrong file.
@@ -115,35 +114,6 @@ pub fn parse<S: Args, E: From<FileError>>(
     program: &str,
     as_flag: impl Fn(&str, &Value) -> Result<Option<String>, E>,
 ) -> Result<S, E> {
-    parse_with_log_format(file, text, program, as_flag).map(|(settings, _)| settings)
-}
-
-/// As [`parse`], and also returns the file's `log-format`.
-///
-/// # Errors
-///
-/// As [`parse`].
-pub fn parse_with_log_format<S: Args, E: From<FileError>>(
-    file: &Path,
-    text: &str,
-    program: &str,
-    as_flag: impl Fn(&str, &Value) -> Result<Option<String>, E>,
-) -> Result<(S, Option<LogFormat>), E> {
-    let (settings, matches) = parse_with_matches(file, text, program, as_flag)?;
-    Ok((settings, LogFormat::from_parsed_args(&matches)))
-}
-
-/// As [`parse`], and also returns the parsed flags, for those that are no fields of `S`.
-///
-/// # Errors
-///
-/// As [`parse`].
-pub fn parse_with_matches<S: Args, E: From<FileError>>(
-    file: &Path,
-    text: &str,
-    program: &str,
-    as_flag: impl Fn(&str, &Value) -> Result<Option<String>, E>,
-) -> Result<(S, ArgMatches), E> {
     let table: Table = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         FileError::NotToml {
@@ -163,7 +133,7 @@ pub fn parse_with_matches<S: Args, E: From<FileError>>(
     S::augment_args(Command::new("config").no_binary_name(true))
         .mut_args(|flag| flag.env(None::<&str>))
         .try_get_matches_from(flags)
-        .and_then(|matches| Ok((S::from_arg_matches(&matches)?, matches)))
+        .and_then(|matches| S::from_arg_matches(&matches))
         .map_err(|error| {
             FileError::BadValue { file: file.to_owned(), reason: one_line(&error) }.into()
         })

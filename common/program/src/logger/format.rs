@@ -1,9 +1,8 @@
-//! The formats of a log line, and the setting `--log-format`.
+//! The formats of a log line.
 
 use std::fmt::{self, Write};
 use std::str::FromStr;
 
-use clap::{Arg, ArgMatches, Parser};
 use tracing::Level;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
@@ -11,12 +10,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use super::AuditRecord;
 use crate::text::escaped;
 
-const LOG_FORMAT_FLAG: &str = "log-format";
-
 /// The format of the log. In both formats a record is one line without control characters.
-///
-/// Unlike other settings, it is no field of a program's `Settings` and `Config`: users of the
-/// released libraries may build those structs with literals, which a new field would break.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LogFormat {
     /// `TIME LEVEL TEXT`.
@@ -27,39 +21,6 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// The flag `--log-format`, with its environment variable.
-    pub fn flag(variable: &'static str) -> Arg {
-        Arg::new(LOG_FORMAT_FLAG)
-            .long(LOG_FORMAT_FLAG)
-            .env(variable)
-            .value_name("text|json")
-            .value_parser(Self::from_str)
-            .help("Format of the log on standard error [default: text]")
-    }
-
-    /// As [`Parser::try_parse`], and also returns the value of [`Self::flag`].
-    ///
-    /// # Errors
-    ///
-    /// A usage error, or a request for help or the version.
-    pub fn parse_with<P: Parser>() -> Result<(P, Option<Self>), clap::Error> {
-        let matches = P::command().try_get_matches_from(crate::process_list::arguments())?;
-        Ok((P::from_arg_matches(&matches)?, Self::from_parsed_args(&matches)))
-    }
-
-    /// The value of [`Self::flag`] in a command or its subcommand.
-    pub fn from_parsed_args(matches: &ArgMatches) -> Option<Self> {
-        let matches = matches.subcommand().map_or(matches, |(_, subcommand)| subcommand);
-        matches.try_get_one(LOG_FORMAT_FLAG).ok().flatten().copied()
-    }
-
-    /// Its line in a configuration file. The default is a comment, because release 0.2.0 refuses
-    /// the key.
-    pub fn to_toml(self) -> String {
-        let comment = if self == Self::default() { "# " } else { "" };
-        format!("{comment}{LOG_FORMAT_FLAG} = \"{self}\"\n")
-    }
-
     /// Formats a record with the current time, and ends it with a newline.
     pub(super) fn format_line(self, level: Level, target: &str, message: &str) -> String {
         self.format_with_fields(level, target, message, &[])
