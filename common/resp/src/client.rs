@@ -18,4 +18,4 @@ pub use error::{Cause, ServerError, abort_cause, error_text, split_code};
 pub use handshake::Handshake;
 pub use identity::{IdentityQuery, IdentityStep};
 pub use incoming::Incoming;
-pub use session::{ReplyScanner, Session, SessionError};
+pub use session::{Session, SessionError};

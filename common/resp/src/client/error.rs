@@ -89,12 +89,10 @@ pub enum Cause {
     RequiresTls,
     /// Any other cause.
     Other,
-    /// A member of the cluster runs a release without the command.
-    MemberTooOld,
 }
 
 /// How the details of each cause start. The first match counts.
-const CAUSES: [(&str, Cause); 20] = [
+const CAUSES: [(&str, Cause); 19] = [
     ("unknown command", Cause::UnknownCommand),
     ("unknown subcommand", Cause::UnknownSubcommand),
     ("syntax error", Cause::Syntax),
@@ -114,7 +112,6 @@ const CAUSES: [(&str, Cause); 20] = [
     ("max number of clients", Cause::TooManyClients),
     ("this node is leaving", Cause::Leaving),
     ("this port requires TLS", Cause::RequiresTls),
-    ("a member of the cluster runs a version", Cause::MemberTooOld),
 ];
 
 impl ServerError {

@@ -9,10 +9,10 @@ use crate::value::{array_items, bulk};
 /// A command whose reply may name the server's cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum IdentityQuery {
-    /// `HELLO` needs no permission, but only releases from 0.7.0 know its option.
+    /// `HELLO` needs no permission, but only Piccolo knows its option.
     #[default]
     Hello,
-    /// `INFO` has the id from release 0.3.0, but many users may not run it.
+    /// `INFO` also identifies other servers, but many users may not run it.
     Info,
 }
 
@@ -118,7 +118,7 @@ fn node(id: &str, name: Option<&str>) -> Option<Identity> {
 mod tests {
     use super::*;
 
-    const OLD_HELLO: &str = "-ERR Syntax error in HELLO option 'CLUSTERID'\r\n";
+    const REDIS_HELLO: &str = "-ERR Syntax error in HELLO option 'CLUSTERID'\r\n";
 
     fn identify(replies: &[&str]) -> Result<Identity, Vec<u8>> {
         let mut replies = replies.iter().map(|it| it.as_bytes().to_vec());
@@ -138,20 +138,19 @@ mod tests {
     }
 
     #[test]
-    fn a_released_node_and_another_server_are_known_by_info() {
+    fn a_server_that_refuses_the_option_of_hello_is_known_by_info() {
         for (reply, identity) in [
-            (info("piccolo_version:0.6.0\r\npiccolo_cluster:1f\r\n"), node("1f", None).unwrap()),
-            (info("piccolo_version:0.2.0\r\n"), Identity::Unknown),
+            (info("piccolo_version:0.7.0\r\npiccolo_cluster:1f\r\n"), node("1f", None).unwrap()),
             (info("redis_version:7.0.15\r\n"), Identity::OtherServer),
             ("-NOPERM no\r\n".to_owned(), Identity::Unknown),
         ] {
-            assert_eq!(identify(&[OLD_HELLO, &reply]), Ok(identity));
+            assert_eq!(identify(&[REDIS_HELLO, &reply]), Ok(identity));
         }
     }
 
     #[test]
     fn a_server_that_cannot_tell_now_is_not_taken_for_one_that_never_tells() {
-        assert_eq!(identify(&[OLD_HELLO, "-BUSY script\r\n"]), Err(b"BUSY script".to_vec()));
+        assert_eq!(identify(&[REDIS_HELLO, "-BUSY script\r\n"]), Err(b"BUSY script".to_vec()));
         assert_eq!(identify(&["-DENIED protected\r\n"]), Err(b"DENIED protected".to_vec()));
     }
 }

@@ -182,7 +182,7 @@ impl Session {
 /// Finds the end of some replies. It resumes where it stopped, since scanning from the start after
 /// each read would take quadratic time for a long array.
 #[derive(Debug)]
-pub struct ReplyScanner {
+struct ReplyScanner {
     /// The values that are announced and not scanned yet, nested ones included.
     missing_values: u64,
     scanned_bytes: usize,
@@ -190,7 +190,7 @@ pub struct ReplyScanner {
 
 impl ReplyScanner {
     /// Awaits `count` replies.
-    pub fn new(count: usize) -> Self {
+    fn new(count: usize) -> Self {
         Self { missing_values: count as u64, scanned_bytes: 0 }
     }
 
@@ -200,7 +200,7 @@ impl ReplyScanner {
     /// # Errors
     ///
     /// The input is not RESP2.
-    pub fn scan(&mut self, input: &[u8]) -> Result<Option<usize>, NotAReply> {
+    fn scan(&mut self, input: &[u8]) -> Result<Option<usize>, NotAReply> {
         while self.missing_values > 0 {
             let Some((token, length)) = first_token(&input[self.scanned_bytes..])? else {
                 return Ok(None);
