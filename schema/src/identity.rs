@@ -15,7 +15,7 @@ pub enum Identity {
     },
     /// A server that is not Piccolo.
     OtherServer,
-    /// The server does not tell, as some released nodes do not over RESP.
+    /// The server does not tell.
     Unknown,
 }
 

@@ -2,7 +2,6 @@
 //! borrows its commands, as the steps of batches do.
 
 pub mod batch_step;
-mod blocked_clients;
 pub mod cache;
 pub mod channel_name;
 pub mod code;
@@ -22,7 +21,6 @@ use crate::database::Database;
 use crate::features::RELEASE_0_8;
 use crate::ids::{Era, NodeId, Slot};
 use crate::peer_capnp::shard_message as wire;
-pub use blocked_clients::BlockedClients;
 use cache::{CacheReport, LostSlots, read_nodes, write_nodes};
 use channel_name::ChannelName;
 use code::CodeMessage;
@@ -50,10 +48,6 @@ pub enum ShardMessage {
     RestoreEnded(bool),
     /// A step of this attempt. It is answered like the other steps of a transaction.
     CommitStep(AttemptBytes, CommitStep),
-    /// Asks the shard that leads this slot whether the attempt's writes can serve a blocked client.
-    CheckBlockedClients(Slot, AttemptBytes),
-    /// The answer to `CheckBlockedClients`.
-    BlockedClients(BlockedClients),
     /// This attempt still needs its locks, in all slots of the shard.
     RenewLocks(AttemptBytes),
     /// The answer to `RenewLocks`.
@@ -146,8 +140,6 @@ impl ShardMessage {
             | Self::EndRestore(_)
             | Self::Transfer(_)
             | Self::RestoreEnded(_)
-            | Self::CheckBlockedClients(..)
-            | Self::BlockedClients(_)
             | Self::RenewRequest(_)
             | Self::RequestRenewed(_)
             | Self::KillScripts { .. }
@@ -185,8 +177,6 @@ impl ShardMessage {
         match self {
             Self::EndRestore(_) => true,
             Self::RestoreEnded(_)
-            | Self::CheckBlockedClients(..)
-            | Self::BlockedClients(_)
             | Self::RenewRequest(_)
             | Self::RequestRenewed(_)
             | Self::KillScripts { .. }
@@ -295,12 +285,6 @@ impl ShardMessage {
             Self::PermitGrant(grant) => grant.write(root.init_permit_grant()),
             Self::Transfer(transfer) => transfer.write(root.init_transfer()),
             Self::CommitStep(attempt, step) => step.write(attempt, root.init_commit_step()),
-            Self::CheckBlockedClients(slot, attempt) => {
-                let mut check = root.init_check_blocked_clients();
-                check.set_slot(slot.number());
-                check.set_attempt(attempt);
-            }
-            Self::BlockedClients(clients) => root.set_blocked_clients(clients.to_wire()),
         }
         [TAG, &serialize::write_message_to_words(&message)].concat()
     }
@@ -350,11 +334,6 @@ impl ShardMessage {
             }
             wire::KeyReady(key) => Self::KeyReady(key.ok()?.to_vec()),
             wire::SlotsNotLed(slots) => Self::SlotsNotLed(read_slots(slots.ok()?)?),
-            wire::CheckBlockedClients(it) => {
-                let attempt = it.get_attempt().ok()?.try_into().ok()?;
-                Self::CheckBlockedClients(Slot::new(it.get_slot())?, attempt)
-            }
-            wire::BlockedClients(it) => Self::BlockedClients(BlockedClients::from_wire(it.ok()?)),
             wire::PermitRequest(it) => Self::PermitRequest(PermitRequest::read(it.ok()?)?),
             wire::PermitGrant(it) => Self::PermitGrant(PermitGrant::read(it.ok()?)?),
             wire::Transfer(it) => Self::Transfer(Transfer::read(it.ok()?)?),
@@ -362,7 +341,11 @@ impl ShardMessage {
                 let (attempt, step) = CommitStep::read(it.ok()?)?;
                 Self::CommitStep(attempt, step)
             }
-            wire::Replace(_) | wire::Replaced(_) | wire::SubmitInSequence(_) => return None,
+            wire::Replace(_)
+            | wire::Replaced(_)
+            | wire::SubmitInSequence(_)
+            | wire::CheckBlockedClients(_)
+            | wire::BlockedClients(_) => return None,
         })
     }
 }
@@ -487,8 +470,6 @@ mod tests {
             }),
             ShardMessage::KillScripts { functions: true },
             ShardMessage::ScriptsKilled(true),
-            ShardMessage::CheckBlockedClients(Slot::new(7).unwrap(), [9; 26]),
-            ShardMessage::BlockedClients(BlockedClients::Waiting),
         ] {
             let bytes = message.encode();
             assert!((0..bytes.len()).all(|end| ShardMessage::decode(&bytes[..end]).is_none()));

@@ -146,7 +146,6 @@ mod tests {
     use crate::action::Action;
     use crate::gossip::merge::UpdateSource;
     use crate::gossip::tests::single_node_cluster;
-    use crate::member::Member;
     use crate::member::tests::member;
     use crate::protocol::report::tests::full_report;
     use crate::table::Table;

@@ -73,7 +73,7 @@ impl Gossip {
     /// Replaces [`Self::receive`] during the WAL replay. With a cluster key, a member accepts
     /// announcements only once this node has answered its challenge. Everything else is dropped.
     pub fn receive_during_replay(&mut self, now: Moment, from: SocketAddr, datagram: &[u8]) {
-        if let Ok((message, _)) = self.verify_and_decode(now, from, datagram)
+        if let Ok((message, _)) = self.verify_and_decode(datagram)
             && message.to == self.id
             && matches!(message.body, Body::Ping(_))
         {

@@ -13,7 +13,7 @@ const NEW_STATE_BITS_MAX: usize = 1;
 /// The feature bit of the next release. Only this bit keeps something new from all releases.
 const UNRELEASED_BIT: &str = "RELEASE_0_8";
 /// The variants of `ShardMessage` in release 0.7.0.
-const RELEASED_SHARD_MESSAGES: usize = 35;
+const RELEASED_SHARD_MESSAGES: usize = 33;
 /// The files that define what a directory stores, and how many lines define what 0.7.0 reads.
 const RELEASED_STORED_KINDS: [(&str, usize); 10] = [
     ("engine/core/src/register/table.rs", 6),
