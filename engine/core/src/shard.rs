@@ -403,7 +403,7 @@ impl Shard {
 
     /// Handles a control message from the node.
     pub fn control(&mut self, control: Control) {
-        let Self { clients, maintenance, slots, env, .. } = self;
+        let Self { clients, slots, env, .. } = self;
         match control {
             Control::Enter { cluster, create } => {
                 env.context.enter_cluster(cluster);

@@ -31,7 +31,7 @@ impl Node {
 
     /// What tells a routine change from a fault that lasts.
     pub fn changes(&self) -> Changes {
-        self.service.changes.changes(&self.state)
+        self.service.changes.changes()
     }
 
     /// What the states of the members do not say, by name.

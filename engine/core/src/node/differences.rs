@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use piccolo_admin_api::differences::{COMPATIBLE_WITH, Difference, VERSION};
 use piccolo_gossip::{Member, NodeReport};
-use piccolo_schema::ids::NodeId;
 use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
 

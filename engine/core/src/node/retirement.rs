@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_gossip::{Member, State};
-use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::UnixMillis;
 
 use super::{NodeAction, NodeState, Outputs};
@@ -142,6 +141,7 @@ pub(super) fn is_absent(member: &Member) -> bool {
 mod tests {
     use std::net::SocketAddr;
 
+    use piccolo_schema::ids::NodeId;
     use piccolo_schema::time::Moment;
 
     use super::*;

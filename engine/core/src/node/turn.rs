@@ -6,7 +6,6 @@ use piccolo_gossip::Member;
 use piccolo_schema::time::Moment;
 
 use super::NodeState;
-use super::retirement::is_older;
 
 /// How long a node leaves a change to each node before it.
 const TURN: Duration = Duration::from_secs(1);
@@ -34,9 +33,8 @@ impl<Change: Clone + PartialEq> Turn<Change> {
             return Vec::new();
         }
         let earlier = state.members().take_while(|it| it.id != state.me());
-        let proposes = |it: &&Member| {
-            state.counts_toward_majority(it) && state.has_recent_reply(it.id) && !is_older(it)
-        };
+        let proposes =
+            |it: &&Member| state.counts_toward_majority(it) && state.has_recent_reply(it.id);
         let is_own_turn =
             now.since(self.due_since) >= TURN * earlier.filter(proposes).count() as u32;
         if is_own_turn { self.due.clone() } else { Vec::new() }

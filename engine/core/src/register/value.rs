@@ -16,7 +16,7 @@ pub(crate) enum LeasePolicy {
 }
 
 /// Which nodes vote.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VoterPolicy {
     /// Those that the table lists, once every member can read such a list.
     Listed,

@@ -88,7 +88,7 @@ impl ChangeTracker {
         }
     }
 
-    pub(crate) fn changes(&self, state: &NodeState) -> Changes {
+    pub(crate) fn changes(&self) -> Changes {
         let now = self.observed_at;
         let has_lasted =
             |since: Option<Moment>, span| since.is_some_and(|it| now.since(it) >= span);

@@ -421,7 +421,7 @@ impl Clients {
                 Err(text)
             }
             TaskPlan::Sweep(sweep) => sweep_settings(context).kind(sweep, args).map(|kind| {
-                let swept = swept_slots(slots, context, listener_kind, &kind);
+                let swept = swept_slots(slots, context, listener_kind);
                 let sweep = sweep::Sweep::new(kind, &context.locator, database, swept)
                     .counted_in(&context.running_flushes);
                 begin_task(connections, context, connection_id, || sweep.into_task())

@@ -17,16 +17,10 @@ pub(crate) struct LeaderSlotRange {
     pub(crate) leader_index: usize,
 }
 
-/// The node under which the cluster port lists a slot of `leader`.
+/// The node under which the cluster port lists a slot of `leader`, and includes it in KEYS,
+/// FLUSHALL and the like. All nodes must agree on it.
 pub(crate) fn listed_node(context: &Context, slot: Slot, leader: NodeId) -> NodeId {
     context.conditions.slot_listing.as_ref().map_or(leader, |it| it.node_of(slot, leader))
-}
-
-/// The node whose cluster port includes a slot of `leader` in KEYS, FLUSHALL and the like. All
-/// nodes must agree on it.
-pub(crate) fn sweeping_node(context: &Context, slot: Slot, leader: NodeId) -> NodeId {
-    let listing = context.conditions.slot_listing.as_ref().filter(|it| it.ring.is_some());
-    listing.map_or(leader, |it| it.node_of(slot, leader))
 }
 
 /// The ranges of all leaders, in slot order. Slots whose leader is unknown or not a member are

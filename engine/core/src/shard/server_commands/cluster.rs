@@ -13,9 +13,7 @@ use super::dispatch::ServerCommandCall;
 use super::info::field;
 use crate::leadership::listing::SlotListing;
 use crate::shard::clients::session::{ListenerKind, Session};
-use crate::shard::clients::topology::{
-    LeaderSlotRange, leader_slot_ranges, listed_node, sweeping_node,
-};
+use crate::shard::clients::topology::{LeaderSlotRange, leader_slot_ranges, listed_node};
 use crate::shard::context::Context;
 use crate::shard::context::members::NodeView;
 use crate::shard::features::keyspace::slot_query::list_keys;
@@ -94,8 +92,7 @@ impl ServerCommandCall<'_> {
     fn is_listed_here(&self, slot: Slot) -> bool {
         let context = &self.env.context;
         let leader = leader_of(self.slots, context, slot);
-        [listed_node(context, slot, leader), sweeping_node(context, slot, leader)]
-            .contains(&context.me)
+        listed_node(context, slot, leader) == context.me
     }
 
     fn slot_stats(&mut self, args: &Args<'_>) -> bool {

@@ -173,7 +173,7 @@ impl ServerCommandCall<'_> {
             return multi_key_task(context.locator.clone(), queued, bytes_max);
         };
         let kind = queued.with_args(|args| sweep_settings(context).kind(sweep, args)).ok()?;
-        let only_slots = swept_slots(self.slots, context, self.listener_kind(), &kind);
+        let only_slots = swept_slots(self.slots, context, self.listener_kind());
         let sweep = Sweep::new(kind, &context.locator, queued.database, only_slots);
         Some(sweep.counted_in(&context.running_flushes).into_task())
     }

@@ -439,13 +439,12 @@ mod tests {
     use std::time::Duration;
 
     use piccolo_resp::value;
-    use piccolo_schema::ids::NodeId;
     use piccolo_schema::link::{Fetch, RequestKind};
     use piccolo_schema::time::{Moment, Now};
 
     use crate::shard::mesh::work::ReturnAddress;
+    use crate::shard::protocol;
     use crate::shard::testing::{LinkResponse, NO_REQUEST, leader, link_responses, serve, work};
-    use crate::shard::{Members, PeerView, protocol};
 
     /// The client already got UNKNOWN, so the request must not take effect later.
     #[test]
