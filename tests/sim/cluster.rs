@@ -399,10 +399,12 @@ impl Instance {
 
     /// Runs the node's due work.
     pub(crate) fn tick(&mut self, now: Moment) {
-        let mut input = TickInput::default();
-        input.is_replaying = now < self.replays_until;
-        input.written_roster = self.wal.as_ref().map(|wal| wal.stored().0);
-        input.stores_votes = self.wal.as_ref().is_some_and(|wal| wal.stored().1);
+        let input = TickInput {
+            is_replaying: now < self.replays_until,
+            written_roster: self.wal.as_ref().map(|wal| wal.stored().0),
+            stores_votes: self.wal.as_ref().is_some_and(|wal| wal.stored().1),
+            ..TickInput::default()
+        };
         self.node.tick(self.system_clock(now), input, &self.shared, |_| None);
     }
 

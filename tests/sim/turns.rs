@@ -58,7 +58,7 @@ impl World {
         match message {
             NodeOutput::View(view) => shard_thread.shard.set_view(view),
             NodeOutput::Action(NodeAction::Control(control)) => shard_thread.shard.control(control),
-            other => panic!("{other:?} is not for a shard"),
+            NodeOutput::Action(other) => panic!("{other:?} is not for a shard"),
         }
         self.schedule_turn(id, shard);
     }

@@ -80,8 +80,13 @@ fn migrated_slots_are_dropped_from_disk_without_client_errors() {
         world.settle(60 * SECOND);
         world.drain_clients();
         world.run_until("all shelves are empty", 10 * SECOND, |world| {
-            let mut shards = (0..4).flat_map(|host| &world.instance(host).shards);
-            shards.all(|it| it.shard.probe().inactive_replicas() == 0)
+            (0..4).all(|host| {
+                world
+                    .instance(host)
+                    .shards
+                    .iter()
+                    .all(|it| it.shard.probe().inactive_replicas() == 0)
+            })
         });
         outage(&mut world, &[0, 1, 2, 3]);
         world.settle(60 * SECOND);

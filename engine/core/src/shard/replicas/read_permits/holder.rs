@@ -214,8 +214,7 @@ mod tests {
     const START: Moment = Moment(1_000_000);
 
     fn renew(lease: &mut Lease, requested_at: Moment, now: Moment) {
-        let mut grant = PermitGrant::default();
-        grant.renewal = Some(requested_at);
+        let grant = PermitGrant { renewal: Some(requested_at), ..PermitGrant::default() };
         lease.on_grant(&grant, now);
     }
 
