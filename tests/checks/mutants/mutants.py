@@ -447,7 +447,7 @@ TRANSACTIONS = [
     Mutant("a decision does not wait for an fsync", PARTICIPANT + ".rs",
            "active_at });\n        Durability::Synced",
            "active_at });\n        Durability::Committed",
-           commit_rule("a_commit_is_serial_while")),
+           commit_rule("a_serial_commit_waits_for_the_intent")),
 ]
 
 CUT = SHARD + "features/backup/leader/cut.rs"
@@ -1245,7 +1245,7 @@ RETIREMENT = [
            "request.from && !it.is_retired", "request.from",
            unit("core", "a_retired_member_gets_no_vote")),
     Mutant("a recovery waits for a retired member", NODE + "roster.rs",
-           "omits_retired && state", "false && omits_retired && state",
+           "let all = || state.expected_members()", "let all = || gossip.members()",
            operating("retirement::an_outage")),
     Mutant("a cut-over does not wait for a retired member", SHARD + "features/read_only.rs",
            "let nodes = all_nodes(io).map(", "let nodes = io.env.context.members.nodes.iter().map(",
@@ -1260,7 +1260,7 @@ RETIREMENT = [
     Mutant("a cache admits a retired member", "engine/core/src/cache/replica/vote.rs",
            "!self.membership.inadmissible.contains(&report.from)", "true", LATE_RETURN),
     Mutant("a cache trusts nodes that have forgotten returns", NODE + "cache.rs",
-           "&& self.remembers_returns(&cache.list)", "", CACHE_LOSS),
+           "self.remembers_returns(&cache.list)", "true", CACHE_LOSS),
     Mutant("a cache waits for a retired member", NODE + "cache.rs",
            "self.remembers_returns(&cache.list)", "cache.list.nodes.is_empty()", CACHE_LOSS),
     Mutant("a leader whose followers are all gone keeps its slot", SHARD + "replicas/routes.rs",

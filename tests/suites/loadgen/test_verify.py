@@ -95,7 +95,7 @@ def test_lost_connections_cause_no_false_alarm_and_no_other_key_is_used(redis):
         code, found = finish(verify)
     assert code == 0 and found["unknown"] > 0, found
     assert tuple(found["models"]) == MODELS
-    # Only INFO tells whether a server is a node of an older release.
+    # Only INFO tells whether a server is no Piccolo node.
     denied = [dict(zip(it[::2], it[1::2], strict=True)) for it in client.call("ACL", "LOG")]
     assert [(it[b"reason"], it[b"object"]) for it in denied] == [(b"command", b"info")]
 
