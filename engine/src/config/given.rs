@@ -151,9 +151,10 @@ fn row(name: &str) -> &'static Row {
     settings::row(name).expect("the name is from the table")
 }
 
-/// A template that fails to fill in one of these would open a port, or move the node's data.
-const NEVER_UNSET_BY_EMPTY_VARIABLE: [&str; 5] =
-    ["requirepass", "cluster-key", "admin-token", "data-dir", "members-dir"];
+/// A template that fails to fill in one of these would open a port, or move the node's data. An
+/// empty zone is a value: no zone.
+const NEVER_UNSET_BY_EMPTY_VARIABLE: [&str; 6] =
+    ["requirepass", "cluster-key", "admin-token", "data-dir", "members-dir", "zone"];
 
 fn flag<T: FlagValue>(name: &'static str, parser: ValueParser) -> Arg {
     let row = row(name);
