@@ -16,7 +16,7 @@ pub(super) fn preview(view: &View) -> Reply {
     struct Body {
         #[serde(flatten)]
         preview: piccolo_admin_api::recovery::RecoveryReply,
-        /// The dead members that `piccolo recover` can recognize, which are all of them.
+        /// All dead members again. Only the `piccolo recover` of release 0.7.0 reads this.
         identifiable: Vec<String>,
     }
     let preview = view.recovery_preview();

@@ -34,10 +34,10 @@ impl FileCloser {
         Ok(Self { files, pending_bytes })
     }
 
-    pub(super) fn close(&self, file: File) -> io::Result<()> {
-        let bytes = file.metadata()?.blocks() * BLOCK_BYTES;
+    pub(super) fn close(&self, file: File) {
+        let bytes = file.metadata().map_or(0, |it| it.blocks() * BLOCK_BYTES);
         self.pending_bytes.fetch_add(bytes, SeqCst);
-        self.files.send((file, bytes)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.files.send((file, bytes)).expect("the thread runs until the sender is dropped");
     }
 
     /// The space that is about to be free.

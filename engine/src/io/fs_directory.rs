@@ -223,12 +223,14 @@ impl Directory for FsDirectory {
         // While a file is open, its deletion only removes the name.
         let segment = is_segment(name).then(|| File::open(&path).ok()).flatten();
         fs::remove_file(path)?;
-        let Some(segment) = segment else { return Ok(()) };
-        let closer = match &mut self.closer {
-            Some(closer) => closer,
-            none => none.insert(FileCloser::start()?),
-        };
-        closer.close(segment)
+        if let Some(segment) = segment {
+            // Without the thread, the segment is closed here.
+            self.closer = self.closer.take().or_else(|| FileCloser::start().ok());
+            if let Some(closer) = &self.closer {
+                closer.close(segment);
+            }
+        }
+        Ok(())
     }
 
     fn sync_names(&mut self) -> io::Result<()> {
