@@ -31,7 +31,7 @@ pub(crate) const ROWS: &[Row] = commands! {
         note: "Only the options that `redis-cli --rdb` and `--functions-rdb` send.";
     "bgrewriteaof" 1 [ADMIN NOSCRIPT] (0 0 0) Server "1.0.0" Server(BgRewriteAof),
         "Start a rewrite of this node's write-ahead log",
-        note: "Refused without `--data-dir`.";
+        note: "Refused if the node keeps no keys on disk.";
     "piccolo.backup" 3 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "0.3.0" Server(PiccoloBackup),
         "Read a part of a backup of the cluster",
         note: "Not in Redis: for \

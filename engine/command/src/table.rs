@@ -446,8 +446,8 @@ const BASIC: &[Row] = commands! {
         "Transfer leadership of this node's slots, and stop the node",
         allows_busy: true,
         note: "The same as SIGTERM: other nodes lead this node's slots until it restarts. `ABORT` \
-            is refused, as is `SAVE` without `--data-dir`. `NOW` and `FAILOVER` change nothing. \
-            `SAFE` \
+            is refused, as is `SAVE` on a node that keeps no keys on disk. `NOW` and `FAILOVER` \
+            change nothing. `SAFE` \
             [checks the cluster](../operations/operating.md#before-you-stop-a-node), unless \
             `FORCE` is given.";
     "info" -1 [LOADING STALE DANGEROUS] (0 0 0) Server "1.0.0" Session(Info),

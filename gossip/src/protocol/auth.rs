@@ -25,7 +25,7 @@ const KEYS_MAX: usize = 2;
 const REPLAY_WINDOW_WORDS: usize = 16;
 const REPLAY_WINDOW_BITS: u64 = REPLAY_WINDOW_WORDS as u64 * 64;
 
-/// The keys that the nodes of a cluster share. The first one encrypts and signs; any of them verifies.
+/// The keys that the nodes of a cluster share. The first one encrypts and signs; any verifies.
 ///
 /// The MAC is 128-bit SipHash-2-4. Gossip derives its encryption keys from these keys.
 #[derive(Clone, PartialEq, Eq)]

@@ -60,8 +60,8 @@ mod tests {
 
     const LAST: Version = Version { term: Term(2), seq: 300 };
 
-    /// The bytes of a frame with `body` for 100 slots, before and after packing; `None` if the frame
-    /// is not packed.
+    /// The bytes of a frame with `body` for 100 slots, before and after packing; `None` if the
+    /// frame is not packed.
     fn sizes(body: &Body) -> Option<[usize; 2]> {
         let (mut batch, mut frame, mut item_count) = (Batch::default(), Vec::new(), 0);
         for slot in (0..100).map(Slot::of_hash) {
