@@ -32,7 +32,7 @@ fn printed_config(arguments: &str, environment: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn compatibility_with_a_release_before_0_7_is_refused_with_the_upgrade_step() {
+fn compatibility_with_an_older_release_is_refused_with_the_upgrade_step() {
     for release in ["0.4.0", "0.5.0", "0.6.0"] {
         let flag = usage_error(&format!("serve --create --compatible-with {release}"), &[]);
         let variable = usage_error("serve --create", &[("PICCOLO_COMPATIBLE_WITH", release)]);
