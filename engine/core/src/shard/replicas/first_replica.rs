@@ -89,8 +89,11 @@ impl<O: Observer> Replicas<O> {
                         && (has_begun(*node) || !self.is_admission_deferred(env, slot, *node))
                 };
                 let receivers = target.iter().copied().filter(can_receive);
-                let first =
-                    receivers.min_by_key(|it| (!has_begun(*it), is_overfull(&env.context, *it)))?;
+                // In a staggered stop, a substitute has filled up before the others get any slot.
+                let first = receivers.min_by_key(|it| {
+                    let has_refused = self.admissions.has_refused(slot, *it);
+                    (!has_begun(*it), is_overfull(&env.context, *it), has_refused)
+                })?;
                 Some(group.next_step_keeping(&[first], &presence, &|_| true))
             }
             FirstReplica::Needs(step) => Some(step),
