@@ -10,6 +10,7 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
 use super::credentials::Credentials;
+use super::retirement::is_absent;
 use super::{Node, NodeState};
 use crate::register::{Cliques, MemberView, Presence, Replica, Voters};
 use crate::shard::TargetPlacement;
@@ -39,14 +40,16 @@ struct CachedCliques {
 }
 
 impl NodeUsers {
-    /// The nodes that may vote. Like the slots, the votes move only once the ring has settled.
+    /// The nodes that may vote. Like the slots, the votes wait for the ring to settle, unless an
+    /// absent member has lost its place.
     fn cliques(&mut self, state: &NodeState, now: Moment) -> Arc<Cliques> {
         if !has(state.gossip.features(), RELEASE_0_8) {
             // A node of 0.7.0 would undo any other choice.
             let present = state.members().filter(|it| !member_view(state, it, now).is_overdue);
             return Cliques::of_all(present.map(|it| it.name.clone())).into();
         }
-        if !state.target.settled {
+        let is_overdue = |it: &Member| is_absent(it) && member_view(state, it, now).is_overdue;
+        if !state.target.settled && !state.expected_members().any(is_overdue) {
             return Arc::default();
         }
         let absent = || state.members().filter(|it| !it.state.is_live());

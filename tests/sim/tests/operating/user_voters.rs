@@ -86,6 +86,32 @@ fn a_replaced_voter_is_not_needed_at_the_next_crash() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_vote_moves_before_the_ring_settles_after_a_grace_period() {
+    let mut world = World::with_replicas(0, &[1; 4], 3);
+    for host in 0..4 {
+        world.hosts[host].down_grace = 5 * SECOND;
+        world.give_drive(host, Persistence::Members, SyncPolicy::Always);
+    }
+    world.checkers.allow_slow_replies = true;
+    let world = &mut world;
+    start_all(world, 3);
+    world.settle(LONG);
+    world.add_user();
+    world.kill(0);
+    world.start(3, &StartMode::Join(vec![1]));
+    for count in [4, 3] {
+        world.run_until("the ring changes", LONG, |world| {
+            world.instance(1).node.target().placement.candidates().len() == count
+        });
+    }
+    world.run_until("the vote has moved", LONG, |world| {
+        world.instance(1).node.service_status().user_voters.concat() == "node-1node-2node-3"
+    });
+    assert!(!world.instance(1).node.target().settled);
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_zone_with_most_of_the_nodes_can_fail() {
     for_seeds("a_zone_with_most_of_the_nodes_can_fail", 0..4, |seed| {
         let nodes = 4 + seed as usize / 2;
