@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use piccolo_gossip::{Member, State};
+use piccolo_schema::features::{KEPT_DIRECTORY, has};
+use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::retirement::default_hide_after;
@@ -21,6 +23,9 @@ pub(super) struct NodeSettings {
     generation: u64,
     /// The value of `--replicas`.
     own_replicas: u8,
+    /// The node has an earlier instance's directory, or has heard from the leaders of most slots.
+    /// Otherwise a new machine could give a cut-off member a majority.
+    may_vote: bool,
 }
 
 impl Node {
@@ -30,7 +35,14 @@ impl Node {
         let own_replicas = self.state.gossip.me().copies;
         shared.settings.publish(REPLICAS, own_replicas.to_string());
         shared.settings.publish(HIDE_RETIRED_AFTER, default_hide_after().to_owned());
-        self.settings = Some(NodeSettings { shared, voters, table, generation: 0, own_replicas });
+        self.settings = Some(NodeSettings {
+            shared,
+            voters,
+            table,
+            generation: 0,
+            own_replicas,
+            may_vote: false,
+        });
         self.apply_settings_table(self.state.last_tick);
     }
 
@@ -46,6 +58,11 @@ impl Node {
     pub(super) fn update_settings(&mut self, now: Moment) {
         if self.are_users_connected() {
             self.difference_log.check(&self.state, &mut self.outputs, now);
+        }
+        if let Some(settings) = self.settings.as_mut().filter(|it| !it.may_vote) {
+            let led: u32 = self.state.current_reports().map(|(_, it)| u32::from(it.led)).sum();
+            settings.may_vote = has(self.state.gossip.me().features, KEPT_DIRECTORY)
+                || 2 * led > u32::from(Slot::COUNT);
         }
         let voters = self.settings_voters(now);
         if let Some(settings) = self.settings.as_mut().filter(|it| it.voters != voters) {
@@ -110,6 +127,7 @@ impl Node {
             dead: members().filter(|it| !it.state.is_live()).map(|it| it.id).collect(),
             // After an outage, the members must agree on who is retired before any slot recovers.
             awaits_leader: !self.are_users_connected(),
+            abstains: self.settings.as_ref().is_some_and(|it| !it.may_vote),
             ..Voters::default()
         }
     }

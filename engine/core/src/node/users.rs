@@ -164,6 +164,7 @@ impl Node {
             has_stopping_member: members().any(|it| it.returns && it.state.is_live()),
             dead: members().filter(|it| !it.state.is_live()).map(|member| member.id).collect(),
             awaits_leader: false,
+            abstains: false,
             all_leaders: self.state.all_leaders().unwrap_or_default(),
             has_table: holders.any(|it| it.id != me && it.features & HAS_USER_TABLE != 0),
         };

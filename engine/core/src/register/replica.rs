@@ -145,7 +145,7 @@ impl<V: Value> Replica<V> {
         if voters.nodes != self.voters.nodes {
             self.proposer.restart_round();
         }
-        if self.awaits_members || self.voters.awaits_leader {
+        if self.is_starting() {
             self.awaits_all_voters_until = now + LEASE;
         }
         let others = voters.members.values().filter(|it| {
@@ -234,7 +234,7 @@ impl<V: Value> Replica<V> {
         // Nor does it vote for a retired one, which may not know of that.
         let is_known =
             self.voters.members.values().any(|it| it.id == request.from && !it.is_retired);
-        let from = if is_known { self.voters.me } else { NodeId::NONE };
+        let from = if is_known && !self.voters.abstains { self.voters.me } else { NodeId::NONE };
         let (progress, voter_id) = (self.own_progress(), self.voter_id_of(self.voters.me, now));
         let lease_left = self.lease_to_delegate(now).filter(|_| request.is_long);
         Some(
@@ -301,11 +301,14 @@ impl<V: Value> Replica<V> {
         }
     }
 
+    fn is_starting(&self) -> bool {
+        self.awaits_members || self.voters.awaits_leader || self.voters.abstains
+    }
+
     fn renew_lease(&mut self, now: Moment) {
         self.is_renewal_due = false;
         self.track_unknown_voters(now);
-        let is_starting = self.awaits_members || self.voters.awaits_leader;
-        self.confirmed_until = if is_starting || self.awaits_first_answers(now) {
+        self.confirmed_until = if self.is_starting() || self.awaits_first_answers(now) {
             Moment(0)
         } else if self.table.is_replicated() {
             let of = |node| self.confirmation_by(node);

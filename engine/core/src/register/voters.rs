@@ -72,6 +72,8 @@ pub(crate) struct Voters {
     pub(crate) has_stopping_member: bool,
     /// The node knows no slot's leader, so it only exchanges tables, and has no lease.
     pub(crate) awaits_leader: bool,
+    /// The node gives no vote, since it may have joined the smaller side of a partition.
+    pub(crate) abstains: bool,
     /// The nodes that lead slots; empty unless this node hears from the leader of every slot.
     pub(crate) all_leaders: Vec<NodeId>,
     /// Some other member advertises a table.

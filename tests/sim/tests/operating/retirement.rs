@@ -471,6 +471,23 @@ fn a_retired_member_recovers_the_cluster_once_all_others_are_removed() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_new_machine_gives_a_cut_off_member_no_majority_for_settings() {
+    for kind in [Kind::Store, Kind::Cache] {
+        let world = &mut cluster(0, kind, Persistence::Members, 3);
+        // Two of four members would suffice, since the first name breaks the tie.
+        partition(world, &[0, 3]);
+        world.start(3, &StartMode::Join(vec![0]));
+        world.run(15 * SECOND);
+        assert_eq!(world.instance(0).node.members().count(), 4);
+        for host in [0, 3] {
+            let reply = call(world, host, "CONFIG SET bf-initial-size 7");
+            assert!(!is_ok(&reply), "{kind:?}, host {host}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn an_empty_namesake_and_a_cut_off_node_cannot_bring_back_a_deleted_user() {
     let name = "an_empty_namesake_and_a_cut_off_node_cannot_bring_back_a_deleted_user";
     for_seeds(name, SEEDS, |seed| {
