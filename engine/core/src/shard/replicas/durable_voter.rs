@@ -160,15 +160,18 @@ pub(crate) fn is_kept_at_stop(context: &Context, group: &Group) -> bool {
             && !staying().any(|it| config.has_voter(it.id))
             && config.voters.iter().any(|it| *it != context.me && members.is_leaving(*it))
     };
-    let awaits_substitute = || {
-        substitutes_needed(context, group.slot()) > 0
-            && staying().count() >= config.majority()
+    // Other voters may stop too, before the nodes that stay have become a majority.
+    let awaits_staying_majority = || {
+        let owners = context.target.placement.owners(group.slot());
+        let takes_substitutes = substitutes_needed(context, group.slot()) > 0;
+        let receivers = staying().filter(|it| takes_substitutes || owners.contains(&it.id));
+        receivers.count() >= config.majority()
             && staying().filter(|it| config.has_voter(it.id)).count() < config.majority()
     };
     context.target.leaving
         && !group.is_leader()
         && group.has_vote()
         && keeps_vote(context, group, context.me)
-        && !awaits_substitute()
+        && !awaits_staying_majority()
         && !awaits_first_replica()
 }
