@@ -1,7 +1,7 @@
 // The page's entry point: polls the node's admin API once a second, and handles operator actions.
 
 /* global assignColours, byId, drawDetails, drawEvents, drawHealth, drawLoad, drawLocated,
-   drawMembers, drawMoves, drawVerdict, hitRatio, latestOf, prose, ringPicture, show, SLOTS, sum,
+   drawMembers, drawMoves, drawVerdict, hitRatio, latestOf, prose, ringPicture, show, sum,
    surveyOf, trafficSeries */
 
 const ASK_EVERY_MILLIS = 1_000;
