@@ -100,7 +100,8 @@ fn hash_fields_keep_their_expiry_times() {
         );
         let mut ours = node.connect();
         for source in [redis.save(), redis.url()] {
-            assert_output(&mut import(&source, &node), 0, "2 hashes have fields with a TTL");
+            let mut command = import(&source, &node);
+            assert_output(command.arg("--replace"), 0, "2 hashes have fields with a TTL");
             for (key, count) in hashes {
                 let mut read = ["HPEXPIRETIME", key, "FIELDS"].map(String::from).to_vec();
                 read.extend([count].into_iter().chain(0..count).map(|it| it.to_string()));
