@@ -122,6 +122,9 @@ impl Run {
 
     fn healthy(&mut self, has_reader: bool, span: Duration) {
         self.testbed.world.allow_gathering();
+        // At 1 %, all three attempts of some probe fail in one of 17 runs of ten minutes, and
+        // gossip is right to suspect its target. At 0.1 %, that takes 17,000 runs.
+        self.testbed.world.network.conditions.loss /= 10.0;
         let idle_bytes = self.start(false);
         self.testbed.world.warnings.clear();
         let reader = has_reader.then(|| self.testbed.world.add_scripted_client(1));

@@ -214,6 +214,8 @@ fn a_transaction_does_not_wait_for_a_failover() {
         let world = &mut cache(seed, 3);
         let commands = format!("MULTI; GET {}; GET {}; EXEC", key_at(world, 0), key_at(world, 1));
         world.kill(0);
+        // A step that is sent before the link's reset arrives is a write in flight, and waits.
+        world.run(MILLISECOND);
         let (started_at, reply) = (world.time.now, call(world, 2, &commands));
         assert_error(&reply, "CLUSTERDOWN");
         assert!(world.time.now.since(started_at) < SECOND / 2);

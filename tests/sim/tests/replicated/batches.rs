@@ -152,16 +152,20 @@ fn producers_take_few_round_trips_with_slow_fsyncs_and_each_job_reaches_one_work
     let mut excessive = Vec::new();
     for (setup @ (shards, client_hosts, workers), limit) in [
         ((1, 1, 0), 5.7),
-        ((1, 3, 0), 7.0),
-        ((2, 3, 0), 7.5),
-        ((1, 1, 45), 6.0),
-        ((1, 3, 15), 7.5),
+        ((1, 3, 0), 6.3),
+        ((2, 3, 0), 6.9),
+        ((1, 1, 45), 4.1),
+        ((1, 3, 15), 5.9),
         // Each job finds a blocked worker, and a batch takes a round trip to wake its workers.
-        ((1, 3, 45), 10.0),
-        ((2, 3, 45), 10.0),
+        ((1, 3, 45), 8.2),
+        ((2, 3, 45), 8.2),
     ] {
         let mut cluster = Cluster::new(shards, 1, client_hosts);
-        (0..3).for_each(|host| cluster.world.set_fsync_time(host, 2 * ROUND_TRIP));
+        for host in 0..3 {
+            cluster.world.set_fsync_time(host, 2 * ROUND_TRIP);
+            // By default, the simulated WAL thread adds up to two round trips at random.
+            cluster.world.drive(host).work_micros = 100..=100;
+        }
         let worker = |at| (cluster.world.add_scripted_client(at % client_hosts), 0);
         cluster.workers = (0..workers).map(worker).collect();
         let (mean, replies) = cluster.repeat(ENQUEUE);

@@ -16,9 +16,10 @@ use piccolo_wal::{Directory, SyncPolicy};
 
 use crate::SECOND;
 
-/// 3 MiB in total, or about fifty chunks.
+/// 12 MiB in total, or about 200 chunks. A checkpoint writes two chunks while one change waits for
+/// the next of the simulator's small WAL segments.
 const ELEMENTS: usize = 6 << 10;
-const ELEMENT_BYTES: usize = 512;
+const ELEMENT_BYTES: usize = 2048;
 
 /// The number of element changes made during the transfer, before the operation on the whole key.
 const CHANGES: usize = 60;
@@ -212,8 +213,11 @@ fn a_checkpoint_partway_through_a_collection_misses_no_change() {
         // The WAL is rewritten once it is three times the size of the data.
         fixture.world.run(SECOND);
         let data_bytes = fixture.world.instance(0).shared[0].bytes.get();
-        fixture.call(&format!("SETRANGE ballast {} x", 3 * data_bytes));
-        fixture.call("DEL ballast");
+        let ballast: Vec<_> = (0..12).map(|number| format!("{{ballast}}{number}")).collect();
+        for key in &ballast {
+            fixture.call(&format!("SETRANGE {key} {} x", data_bytes / 4));
+        }
+        fixture.call(&format!("DEL {}", ballast.join(" ")));
         fixture.repeat_until("begun", Fixture::is_half_sent);
         let free_bytes =
             |world: &mut World| world.drive(0).disk.free_bytes().expect("a sound disk");

@@ -317,7 +317,7 @@ fn a_transaction_keeps_its_locks_for_a_majority_of_disks() {
         let is_led_by_first = |key: &String| world.server_of(slot_of(key.as_bytes())) == Some(0);
         let keys: Vec<_> = (0..KEYS).map(|it| format!("key{it}")).filter(is_led_by_first).collect();
         let stalled_until = world.time.now + SECOND;
-        (1..3).for_each(|host| world.drive(host).stalled_until = stalled_until);
+        (1..3).for_each(|host| world.set_fsync_time(host, SECOND));
         let client = world.add_scripted_client(0);
         let commands = [("SET", "v"), ("RENAME", &keys[1]), ("EXISTS", "")];
         let is_answered_in_stall = commands.map(|(name, argument)| {
