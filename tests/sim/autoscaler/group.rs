@@ -16,7 +16,7 @@ use crate::messaging::Findings;
 use crate::world::World;
 
 const ADDRESSES: usize = 20;
-const ZONES: [&str; 3] = ["a", "b", "c"];
+pub(super) const ZONES: [&str; 3] = ["a", "b", "c"];
 const TICK_INTERVAL: Duration = Duration::from_millis(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RECOVERY_TIME_MAX: Duration = Duration::from_mins(1);

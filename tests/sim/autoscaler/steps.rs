@@ -10,7 +10,7 @@ use piccolo_wal::SyncPolicy;
 use rand::seq::SliceRandom;
 
 use super::SECOND;
-use super::group::{Group, Machine, Progress};
+use super::group::{Group, Machine, Progress, ZONES};
 use crate::cache::Condition;
 
 const MEMBERS_MAX: usize = 7;
@@ -67,6 +67,7 @@ impl Group {
             } else {
                 self.run_step()?;
             }
+            self.refill_zones();
             self.settle(SECOND)?;
             let staying = self.rosters[0].intersection(&self.rosters[self.rosters.len() - 1]);
             if 2 * staying.count() < self.setup.size {
@@ -97,6 +98,19 @@ impl Group {
         }
         (self.administrator.changes_users, self.administrator.changes_setting) = (true, true);
         self.check_service()
+    }
+
+    /// Launches a machine in each zone that a departure has emptied, as an autoscaler does that
+    /// balances its zones. The cluster does not recreate the replicas of a whole zone elsewhere.
+    fn refill_zones(&mut self) {
+        if !self.setup.has_zones || self.retiring.is_empty() || self.members.len() < ZONES.len() {
+            return;
+        }
+        while ZONES.iter().any(|zone| self.count_in_zone(zone) == 0) {
+            self.run_up_to(3 * SECOND);
+            self.launch(None);
+            self.findings.count("launches in an emptied zone", 1);
+        }
     }
 
     /// The next step begins while the slots still migrate.
