@@ -68,6 +68,23 @@ fn only_the_first_new_replica_exceeds_the_memory_limit() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_staggered_stop_leaves_a_quorum_and_overfills_no_node() {
+    for_seeds("a_staggered_stop_leaves_a_quorum_and_overfills_no_node", 0..16, |seed| {
+        let mut cluster = two_teams(seed, if seed % 8 < 4 { 80 } else { 10 });
+        let world = &mut cluster.world;
+        for host in TEAM {
+            world.terminate(host);
+            let delay = world.time.random_micros(0..=2_000_000);
+            world.run(delay);
+        }
+        world.drain(&TEAM);
+        assert_served_without_loss(world);
+        assert!(fullest_percent(&cluster) <= 120, "{} %", fullest_percent(&cluster));
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn one_new_replica_serves_its_slot_when_the_stopping_team_is_killed() {
     for_seeds("one_new_replica_serves_its_slot_when_the_stopping_team_is_killed", 0..4, |seed| {
         let world = &mut two_teams(seed, 10).world;
