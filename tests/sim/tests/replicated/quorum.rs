@@ -25,7 +25,7 @@ fn start_cluster(mut world: World, nodes: usize, has_disks: bool) -> World {
     }
     start_all(&mut world, nodes);
     world.settle(60 * SECOND);
-    world.add_busy_clients(3, &[0, 1, 2][..nodes], 10);
+    world.add_busy_clients(3, &[0, 1, 2][..nodes.min(3)], 10);
     world.run(SECOND);
     world.drain_clients();
     world.checkers.allow_slow_replies = true;
@@ -230,6 +230,30 @@ fn a_replica_that_missed_a_successor_starts_no_era_during_a_partition() {
         world.run_until("every slot is served", 60 * SECOND, |world| {
             world.served_by().iter().all(Option::is_some)
         });
+    });
+}
+
+/// Gossip tells host 0 that both other voters of some slots have restarted, but not that the slots
+/// have new voters.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_node_that_sees_most_members_only_in_gossip_starts_no_era() {
+    for_seeds("a_node_that_sees_most_members_only_in_gossip_starts_no_era", SEEDS, |seed| {
+        let mut world = start_cluster(World::with_replicas(seed, &[1; 5], 3), 5, false);
+        world.network.tcp_cuts.extend((1..5).flat_map(|other| [(0, other), (other, 0)]));
+        world.run(15 * SECOND);
+        for host in [1, 2] {
+            stop(&mut world, host);
+            world.start(host, &StartMode::Join(vec![3]));
+            world.run_until("the majority serves", 20 * SECOND, |it| it.is_served_without(0));
+            world.run(5 * SECOND);
+        }
+        world.overwrite_all(3);
+        world.network.tcp_cuts.clear();
+        world.run(2 * SECOND);
+        world.settle(90 * SECOND);
+        assert!(!world.has_logged(0, "in a new era"), "{}", world.describe());
+        world.audit();
     });
 }
 

@@ -11,6 +11,7 @@ use piccolo_schema::slot_message::{Body, Changes, Config, SlotMessage};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
+use crate::quorum::REGAINED_MAJORITY_HOLD_DOWN;
 use crate::shard::context::Context;
 use crate::shard::context::losses::Loss;
 use crate::shard::context::members::{Members, PollMode};
@@ -47,6 +48,9 @@ pub(crate) struct QuorumLossRecovery {
     /// This node has a majority, and no unreachable member may return with replicas.
     /// Voters time out only while this holds: unreachable members may be a later majority.
     reaches_all_members: bool,
+    /// Until then, this node may be wrong about the members that it cannot reach, because it has
+    /// recently had no links to most members.
+    view_doubtful_until: Moment,
 }
 
 /// A successor that may refuse its vote: if its previous instance led the slot, it waits for the
@@ -166,10 +170,16 @@ impl QuorumLossRecovery {
     /// best replica. Needs a majority of the members, and recovers nothing if recovery polls are in
     /// use.
     pub(crate) fn recover_lost_slots(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
-        self.reaches_all_members =
-            env.context.members.majority && !may_member_return_with_replicas(env);
-        let left = self.survivor_versions.keys().copied();
-        for slot in left.filter(|_| env.context.members.majority).collect::<Vec<Slot>>() {
+        let (now, has_majority) = (env.context.now.moment, env.context.members.majority);
+        self.reaches_all_members = has_majority && !may_member_return_with_replicas(env);
+        if is_cut_off_from_most_members(env) {
+            self.view_doubtful_until = now + REGAINED_MAJORITY_HOLD_DOWN;
+        }
+        // Unreachable members are not queried, and the slot may have moved to them.
+        if !has_majority || !self.reaches_all_members && now < self.view_doubtful_until {
+            return;
+        }
+        for slot in self.survivor_versions.keys().copied().collect::<Vec<Slot>>() {
             if !self.has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
                 self.survivor_versions.remove(&slot);
             } else if !is_left_to_polls(&env.context) && self.has_best_replica(slots, env, slot) {
@@ -337,6 +347,13 @@ fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
     let Members { nodes, gone, .. } = &*env.context.members;
     has_replication_factor_above_one(&env.context)
         && (nodes.iter().any(|node| gone.contains(&node.id)) || !env.peers.are_all_reachable())
+}
+
+/// Gossip cannot tell this: it may work without TCP, and an isolated node takes many seconds to
+/// declare each member dead.
+fn is_cut_off_from_most_members(env: &ShardEnv) -> bool {
+    let reachable = || 1 + env.peers.ids().filter(|node| env.peers.is_reachable(*node)).count();
+    !env.peers.are_all_reachable() && 2 * reachable() < env.context.members.nodes.len()
 }
 
 /// Recovers a slot in a new era from the local replica, because the other replicas are permanently
