@@ -6,10 +6,11 @@ use piccolo_resp::{Args, Reply};
 
 use super::acl::key_access;
 use super::command_names::CommandNames;
+use super::executor::Executor;
 use super::key_spec::{KeySpec, Movable};
 use super::lookup::{all, all_with_subcommands};
 use super::row::tip;
-use super::spec::{Command, Flags, Group, Merge, Place};
+use super::spec::{Command, Flags, Group, Merge};
 use super::{bad_argument::BadArgument, glob};
 
 /// Replies to COMMAND or any of its subcommands but HELP. `args` must have passed
@@ -139,7 +140,7 @@ fn key_spec_search_steps(command: &Command, count: usize) -> Vec<[KeySpecSearchS
         return runs;
     }
     let unknown = || [("unknown", Vec::new()), ("unknown", Vec::new())];
-    let declared = matches!(command.place, Place::Script(_)).then_some(Movable::Count(2));
+    let declared = matches!(command.executor, Executor::Script(_)).then_some(Movable::Count(2));
     let movable = command.keys.movable.or(declared).map(|movable| match movable {
         Movable::Count(at) => {
             let step = command.keys.step.max(1).into();
@@ -175,7 +176,7 @@ fn categories(command: &Command) -> Vec<&'static str> {
     }
     let flagged = |flags, name| command.flags.intersects(flags).then_some(name);
     // A container has no category; its subcommands do.
-    let is_container = matches!(command.place, Place::Container(_));
+    let is_container = matches!(command.executor, Executor::Container(_));
     let slow = command.group.module().is_none().then_some("@slow");
     let categories = [
         command.group.category().filter(|_| !is_container),
@@ -192,12 +193,12 @@ fn categories(command: &Command) -> Vec<&'static str> {
 /// The command tips in the command's row, or else those that follow from how its replies are
 /// merged.
 fn tips(command: &Command) -> &'static [&'static str] {
-    match (command.row().tips, command.place) {
+    match (command.row().tips, command.executor) {
         // A client that splits JSON.MGET would take its path for a key.
         ([], _) if command.keys.last < -1 => &[],
-        ([], Place::Split(_, Merge::Sum)) => &[tip::MULTI_SHARD, tip::AGG_SUM],
-        ([], Place::Split(_, Merge::Ok)) => &[tip::MULTI_SHARD, tip::ALL_SUCCEEDED],
-        ([], Place::Split(_, Merge::Values)) => &[tip::MULTI_SHARD],
+        ([], Executor::Split(_, Merge::Sum)) => &[tip::MULTI_SHARD, tip::AGG_SUM],
+        ([], Executor::Split(_, Merge::Ok)) => &[tip::MULTI_SHARD, tip::ALL_SUCCEEDED],
+        ([], Executor::Split(_, Merge::Values)) => &[tip::MULTI_SHARD],
         (stated, _) => stated,
     }
 }
@@ -262,14 +263,14 @@ fn list(names: &CommandNames, args: &Args<'_>, reply: &mut Reply<'_>) {
 fn get_keys(names: &CommandNames, args: &Args<'_>, reply: &mut Reply<'_>) {
     let arguments = args.len() - 2;
     let named = names.find(args.get(2)).filter(|it| !it.name.contains('|'));
-    let command = named.and_then(|command| match command.place {
-        Place::Container(_) if arguments > 1 => command.subcommand(args.get(3)),
+    let command = named.and_then(|command| match command.executor {
+        Executor::Container(_) if arguments > 1 => command.subcommand(args.get(3)),
         _ => Some(command),
     });
     let Some(command) = command else {
         return reply.error("ERR Invalid command specified");
     };
-    let is_script = matches!(command.place, Place::Script(_));
+    let is_script = matches!(command.executor, Executor::Script(_));
     if command.keys.first == 0 && !is_script || key_access::has_only_routing_keys(command) {
         return reply.error("ERR The command has no key arguments");
     }

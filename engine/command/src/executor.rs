@@ -5,23 +5,24 @@ use crate::function::FunctionCommand;
 use crate::pubsub::MessagingCommand;
 use crate::sentinel::SentinelCommand;
 use crate::server::ServerCommand;
-use crate::spec::{Handler, Merge, Place, ScriptCommand, ScriptGivenBy, SessionCommand, Sweep};
+use crate::spec::{Command, Handler, Merge, ScriptCommand, ScriptGivenBy, SessionCommand, Sweep};
 
-/// What executes a command. [`Place`] is a coarser view of it.
+/// What executes a command.
 #[derive(Clone, Copy, Debug)]
 pub enum Executor {
-    /// A handler, at the leader of the keys' slot: see [`Place::Slot`].
+    /// A handler, at the leader of the keys' slot. Keys in several slots get CROSSSLOT, unless
+    /// `combine::gathering` supports the command.
     Slot(Handler),
-    /// A handler, once for each slot of the keys: see [`Place::Split`].
+    /// A handler, once for each slot of the keys. The replies are merged.
     Split(Handler, Merge),
-    /// A handler that may access more than the named keys: see [`Place::Across`].
+    /// Like [`Self::Slot`], but never on the fast path: the command may also access another
+    /// database in that slot, or the keys that the patterns of SORT name.
     Across(Handler),
     /// Every slot, for a whole-keyspace command.
     Sweep(Sweep),
-    /// A script: EVAL, EVALSHA and their read-only variants.
+    /// A script or a function: in the slot of its declared keys, or else of the first key that it
+    /// uses.
     Script(ScriptGivenBy),
-    /// A function of a library: FCALL and `FCALL_RO`.
-    FunctionCall,
     /// The script cache: a subcommand of SCRIPT other than SHOW.
     ScriptCache(ScriptCommand),
     /// The script cache: SCRIPT SHOW.
@@ -38,28 +39,15 @@ pub enum Executor {
     Sentinel(SentinelCommand),
     /// The client's shard, with its copy of the users: a subcommand of ACL.
     Acl(AclCommand),
-    /// The subcommand that the first argument names. Only COMMAND can be called without one.
-    Container,
+    /// The one of these subcommands that the first argument names. Only COMMAND can be called
+    /// without one.
+    Container(&'static [Command]),
 }
 
 impl Executor {
-    /// The nearest [`Place`]. A container gets its subcommands when the rows are numbered.
-    pub(crate) const fn place(self) -> Place {
-        match self {
-            Self::Slot(handler) => Place::Slot(handler),
-            Self::Split(handler, merge) => Place::Split(handler, merge),
-            Self::Across(handler) => Place::Across(handler),
-            Self::Sweep(sweep) => Place::Sweep(sweep),
-            Self::Script(given) => Place::Script(given),
-            Self::FunctionCall => Place::Script(ScriptGivenBy::Text),
-            Self::ScriptCache(which) => Place::Texts(which),
-            Self::ScriptShow => Place::Texts(ScriptCommand::Exists),
-            Self::Function(_) => Place::Texts(ScriptCommand::Load),
-            Self::Session(which) => Place::Session(which),
-            Self::Messaging(_) | Self::Server(_) | Self::Sentinel(_) | Self::Acl(_) => {
-                Place::Session(SessionCommand::Client)
-            }
-            Self::Container => Place::Container(&[]),
-        }
+    /// Whether the client's shard answers from the state of the connection, node or cluster.
+    pub const fn is_at_client(self) -> bool {
+        use Executor::{Acl, Messaging, Sentinel, Server, Session};
+        matches!(self, Session(_) | Messaging(_) | Server(_) | Sentinel(_) | Acl(_))
     }
 }

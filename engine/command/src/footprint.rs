@@ -7,7 +7,7 @@ use piccolo_schema::shard_message::Transfer;
 use crate::cross_slot::CrossSlotPlan;
 use crate::run::request_parser;
 use crate::spec::{Flags, Group};
-use crate::{Command, Place};
+use crate::{Command, Executor};
 
 /// What a request touches in its slot. A key stands for that name in every database.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,8 +48,8 @@ impl<'a> Footprint<'a> {
 
 /// Whether the command may touch keys that are not among its arguments, as a script may.
 fn has_unnamed_keys(command: &Command, args: &Args<'_>) -> bool {
-    match command.place {
-        Place::Script(_) | Place::Sweep(_) => true,
+    match command.executor {
+        Executor::Script(_) | Executor::Sweep(_) => true,
         _ if command.flags.contains(Flags::SWAPS_DATABASES) => true,
         _ if command.cross_slot() == Some(CrossSlotPlan::Sort) => {
             args.iter().skip(2).any(|word| word.contains(&b'*'))

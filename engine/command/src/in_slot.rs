@@ -5,7 +5,8 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
 
 use super::events;
-use super::spec::{Command, Place, Sweep};
+use super::executor::Executor;
+use super::spec::{Command, Sweep};
 use super::sweep::{self, ScanOptions, SlotKeys, check_flush_mode};
 
 /// The error for a script's whole-keyspace command in a database that spans all slots.
@@ -23,16 +24,16 @@ pub(super) fn run(
     reply: &mut Reply<'_>,
 ) {
     keyspace.set_reading(!command.is_write());
-    match command.place {
-        Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler)
+    match command.executor {
+        Executor::Slot(handler) | Executor::Split(handler, _) | Executor::Across(handler)
             if keyspace.collects_events() =>
         {
             events::run_and_notify(command, handler, args, keyspace, reply);
         }
-        Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler) => {
+        Executor::Slot(handler) | Executor::Split(handler, _) | Executor::Across(handler) => {
             handler(args, keyspace, reply);
         }
-        Place::Sweep(sweep) => {
+        Executor::Sweep(sweep) => {
             if let Err(text) =
                 run_in_single_slot_database(sweep, args, random_counter, keyspace, reply)
             {

@@ -94,7 +94,7 @@ pub(super) const ROWS: &[Row] = commands! {
         "Get the names of the members of objects";
     "json.objlen" -2 [READONLY] (1 1 1) Json "1.0.0" slot!(run, inspect::object_len),
         "Count the members of objects";
-    "json.debug" -2 [] (0 0 0) Json "1.0.0" Container,
+    "json.debug" -2 [] (0 0 0) Json "1.0.0" Container(&[]),
         "A container for commands that inspect documents",
         subcommands: DEBUG, categories: "@read @json",
         help: &["MEMORY <key> [<path>]", "    Return the sizes of the values at a path."];

@@ -78,8 +78,7 @@ pub use missing::{absent, missing};
 pub use order::{OrderClass, Pipelining};
 pub use piccolo_script::{luau_extension_line, server_global_line};
 pub use spec::{
-    Command, Handler, Merge, Place, ResolveError, ScriptCommand, ScriptGivenBy, SessionCommand,
-    Sweep,
+    Command, Handler, Merge, ResolveError, ScriptCommand, ScriptGivenBy, SessionCommand, Sweep,
 };
 pub use streams::dump::{StreamElement, stream_state};
 

@@ -3,8 +3,9 @@
 use piccolo_resp::Args;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
+use super::executor::Executor;
 use super::missing;
-use super::spec::{Command, Place, ResolveError};
+use super::spec::{Command, ResolveError};
 use super::table::{CLIENT_COMMAND_COUNT, CLIENT_COMMANDS, INTERNAL_COMMANDS};
 
 /// The buckets of a [`CommandHashTable`]: a power of two, at least twice the number of commands.
@@ -64,7 +65,7 @@ pub fn resolve(args: &Args<'_>) -> Result<&'static Command, ResolveError> {
         None => find(args.get(0)),
     };
     let mut command = found.ok_or_else(|| unknown_command_error(args))?;
-    if matches!(command.place, Place::Container(_)) && args.len() > 1 {
+    if matches!(command.executor, Executor::Container(_)) && args.len() > 1 {
         command = command
             .subcommand(args.get(1))
             .ok_or_else(|| unknown_subcommand_error(command, args))?;

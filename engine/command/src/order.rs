@@ -3,7 +3,7 @@
 
 use piccolo_resp::{Args, number};
 
-use crate::{Command, Place};
+use crate::{Command, Executor};
 
 /// What a command may mean to other clients, which decides its order in a pipeline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -90,7 +90,7 @@ impl Order {
     }
 
     pub(crate) const fn default_for(command: &Command) -> Self {
-        let is_script = matches!(command.place, Place::Script(_));
+        let is_script = matches!(command.executor, Executor::Script(_));
         Self::new(if is_script { OrderClass::Barrier } else { OrderClass::Plain }).returning_data()
     }
 }

@@ -4,10 +4,11 @@
 use std::fmt::Write as _;
 
 use super::combine::gathering::CrossSlotStrategy;
+use super::executor::Executor;
 use super::key_spec::KeySpec;
 use super::lookup::all;
 use super::missing::ABSENT;
-use super::spec::{Command, Flags, Group, Place, SessionCommand};
+use super::spec::{Command, Flags, Group, SessionCommand};
 
 const PAGE_INTRO: &str = "\
 # Commands
@@ -139,7 +140,7 @@ fn notes(command: &Command) -> String {
 
 /// A note on which slots or nodes the command affects; `None` for a single-key command.
 fn scope_note(command: &Command) -> Option<&'static str> {
-    match command.place {
+    match command.executor {
         _ if command.keys.is_single_key() || command.flags.contains(Flags::SWAPS_DATABASES) => None,
         _ if command.keys == KeySpec::STREAMS => Some("Atomic; per slot with `BLOCK`."),
         _ if command.is_atomic_across_slots() => Some("Atomic."),
@@ -149,13 +150,15 @@ fn scope_note(command: &Command) -> Option<&'static str> {
         _ if CrossSlotStrategy::of(command) == Some(CrossSlotStrategy::Gathered) => {
             Some("Combined.")
         }
-        Place::Split(..) => Some("Per slot."),
-        Place::Script(_) => Some("Atomic."),
-        Place::Slot(_) | Place::Across(_) => Some("Keys must share a slot."),
-        Place::Sweep(_) => Some("Every slot."),
-        Place::Session(SessionCommand::Config | SessionCommand::Configure) => Some("This node."),
-        Place::Session(SessionCommand::Readonly | SessionCommand::Readwrite) => None,
-        Place::Session(_) if command.group == Group::Cluster => Some("Cluster port."),
+        Executor::Split(..) => Some("Per slot."),
+        Executor::Script(_) => Some("Atomic."),
+        Executor::Slot(_) | Executor::Across(_) => Some("Keys must share a slot."),
+        Executor::Sweep(_) => Some("Every slot."),
+        Executor::Session(SessionCommand::Config | SessionCommand::Configure) => Some("This node."),
+        Executor::Session(SessionCommand::Readonly | SessionCommand::Readwrite) => None,
+        executor if executor.is_at_client() && command.group == Group::Cluster => {
+            Some("Cluster port.")
+        }
         _ => None,
     }
 }

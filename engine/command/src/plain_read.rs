@@ -5,9 +5,10 @@ use piccolo_resp::Args;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::{KeyHasher, SlotTable};
 
+use crate::executor::Executor;
 use crate::hyperloglog::has_stale_count;
 use crate::number::CommandNumber;
-use crate::spec::{Command, Flags, Group, Place};
+use crate::spec::{Command, Flags, Group};
 use crate::table::ROWS;
 
 /// Which entries decide whether a follower can execute a command.
@@ -37,7 +38,7 @@ impl AtFollower {
         let is_plain = name.is_empty()
             && command.flags.contains(Flags::READONLY)
             && !command.flags.contains(Flags::MAY_WRITE)
-            && matches!(command.place, Place::Slot(_) | Place::Split(..))
+            && matches!(command.executor, Executor::Slot(_) | Executor::Split(..))
             && !matches!(command.group, Group::Internal);
         if is_plain { Self::Keys } else { Self::Never }
     }

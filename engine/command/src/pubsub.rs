@@ -60,7 +60,7 @@ pub(crate) const ROWS: &[Row] = commands! {
         Messaging(Unsubscribe(ShardChannel)),
         "Stop listening to shard channels",
         key_flags: &["not_key"];
-    "pubsub" -2 [PUBSUB] (0 0 0) PubSub "2.8.0" Container,
+    "pubsub" -2 [PUBSUB] (0 0 0) PubSub "2.8.0" Container(&[]),
         "A container for Pub/Sub introspection commands",
         subcommands: PUBSUB, help: help::PUBSUB;
 };

@@ -8,16 +8,13 @@ use super::events::Event;
 use super::executor::Executor;
 use super::order::Order;
 use super::plain_read::AtFollower;
-use super::spec::{Command, Flags, Place};
+use super::spec::{Command, Flags};
 
 /// Everything about a command: its row in the command table.
 #[derive(Clone, Copy)]
 pub(super) struct Row {
     /// The positional columns, without the number and the subcommands.
     pub(super) command: Command,
-    /// What executes the command. The `place` of `command` is computed from it.
-    /// The core's `shard/turn/dispatch.rs` dispatches on this column.
-    pub(super) executor: Executor,
     /// The [feature bits](piccolo_schema::features) that all members need for the command.
     pub(super) requires: u64,
     /// The subcommands of a container.
@@ -61,10 +58,9 @@ pub(super) struct Row {
 
 impl Row {
     /// A row whose other named columns have their defaults.
-    pub(super) const fn new(command: Command, executor: Executor) -> Self {
+    pub(super) const fn new(command: Command) -> Self {
         Self {
             command,
-            executor,
             requires: 0,
             subcommands: &[],
             help: &[],
@@ -116,7 +112,6 @@ macro_rules! commands {
         $group:ident $since:literal $executor:expr, $summary:literal
         $(, $column:ident: $value:expr)*;)*) => {
         &[$({
-            let executor = $executor;
             let command = $crate::spec::Command {
                 name: $name,
                 number: 0,
@@ -126,11 +121,11 @@ macro_rules! commands {
                 group: $crate::group::Group::$group,
                 since: $since,
                 summary: $summary,
-                place: executor.place(),
+                executor: $executor,
             };
             $crate::row::Row {
                 $($column: $value,)*
-                ..$crate::row::Row::new(command, executor)
+                ..$crate::row::Row::new(command)
             }
         }),*]
     };
@@ -180,9 +175,9 @@ pub(super) const fn numbered_commands<const N: usize>(
     while at < N {
         let row = &rows[first + at];
         commands[at] = Command { number: (first + at) as u16, ..row.command };
-        if let Place::Container(_) = row.command.place {
+        if let Executor::Container(_) = row.command.executor {
             let (own, others) = subcommands.split_at(row.subcommands.len());
-            (commands[at].place, subcommands) = (Place::Container(own), others);
+            (commands[at].executor, subcommands) = (Executor::Container(own), others);
         }
         at += 1;
     }

@@ -9,11 +9,12 @@ use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::keyspace::Keyspace;
 
+use super::ScriptGivenBy::{Function, Text};
 use super::cross_slot::transfer;
 use super::pubsub::MessagingCommand;
 use super::script::{ScriptLimits, ScriptingState};
 use super::spec::Flags;
-use super::{Command, Place, ScriptGivenBy, in_slot};
+use super::{Command, Executor, in_slot};
 
 /// The error when a write needs more memory than is free. It starts like the OOM error of Redis.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'. \
@@ -99,7 +100,7 @@ pub fn any_command(kind: RequestKind, body: &[u8], predicate: impl Fn(&Command) 
 pub fn may_change_database(kind: RequestKind, body: &[u8]) -> bool {
     let has = |prefix: &&[u8]| body.windows(prefix.len()).any(|window| window == *prefix);
     kind == RequestKind::Unit && INTERNAL_COMMAND_PREFIXES.iter().any(has)
-        || any_command(kind, body, |command| matches!(command.place, Place::Across(_)))
+        || any_command(kind, body, |command| matches!(command.executor, Executor::Across(_)))
 }
 
 /// Whether a transaction contains a script.
@@ -108,7 +109,7 @@ fn has_script(body: &[u8], spans: &mut Vec<Span>) -> bool {
     spans.clear();
     while let Ok(Parsed::Command { end, .. }) = parser.next(body, at, spans) {
         let command = super::find(Args::new(body, spans).get(0));
-        if matches!(command, Some(Command { place: Place::Script(_), .. })) {
+        if matches!(command, Some(Command { executor: Executor::Script(_), .. })) {
             return true;
         }
         spans.clear();
@@ -211,7 +212,7 @@ impl Execution<'_> {
         };
         match (command, oom_error) {
             (Some(command), Some(text)) if command.needs_memory() => reply.error(text),
-            (Some(command @ Command { place: Place::Script(ScriptGivenBy::Text), .. }), _) => {
+            (Some(command @ Command { executor: Executor::Script(Text | Function), .. }), _) => {
                 let limits =
                     ScriptLimits { slot: Some(slot), only_reads: !command.is_write(), oom_error };
                 scripts.run(args.get(1), &args, limits, keyspace, reply);
@@ -247,7 +248,7 @@ pub fn run_fast_path(
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) {
-    let (Place::Slot(handler) | Place::Split(handler, _)) = command.place else {
+    let (Executor::Slot(handler) | Executor::Split(handler, _)) = command.executor else {
         return reply.error("ERR malformed request");
     };
     handler(args, keyspace, reply);

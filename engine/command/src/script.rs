@@ -30,10 +30,11 @@ use piccolo_text::log_limiter::LogLimiter;
 
 use super::acl::audit::Audit;
 use super::durability::Durability;
+use super::executor::Executor;
 use super::function::{FUNCTION_NOT_FOUND_ERROR, Function, NO_LEASE_ERROR, NoLease, SharedCatalog};
 use super::pubsub::UncommittedMessages;
 use super::pubsub::counts::SubscriberCounts;
-use super::spec::{Command, Place, ScriptGivenBy};
+use super::spec::{Command, ScriptGivenBy};
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
 use caller::{CallerCache, split_key_count};
@@ -168,17 +169,17 @@ impl ScriptingState {
         is_queued: bool,
         now: Moment,
     ) -> Result<bool, NoLease> {
-        Ok(match command.place {
-            _ if command.calls_function() => self
+        Ok(match command.executor {
+            Executor::Script(ScriptGivenBy::Function) => self
                 .libraries
                 .lock()
                 .current(now)?
                 .function(word)
                 .is_some_and(|it| it.declares_no_writes()),
-            Place::Script(ScriptGivenBy::Name) if !is_queued => ScriptSha::parse(word)
+            Executor::Script(ScriptGivenBy::Name) if !is_queued => ScriptSha::parse(word)
                 .and_then(|name| self.cache.get(&name))
                 .is_some_and(|text| Header::declares_no_writes(text)),
-            Place::Script(_) => Header::declares_no_writes(word),
+            Executor::Script(_) => Header::declares_no_writes(word),
             _ => false,
         })
     }

@@ -14,7 +14,7 @@ pub(crate) const ROWS: &[Row] = commands! {
         "Return the replication role",
         categories: "@admin @fast @dangerous",
         note: "`master` without replicas, unless the node has lost its quorum.";
-    "sentinel" -2 [] (0 0 0) Server "2.8.4" Container,
+    "sentinel" -2 [] (0 0 0) Server "2.8.4" Container(&[]),
         "A container for Sentinel commands",
         subcommands: SENTINEL, help: help::SENTINEL;
 };

@@ -48,7 +48,7 @@ pub(crate) const ROWS: &[Row] = commands! {
     "slaveof" 3 [ADMIN NOSCRIPT STALE] (0 0 0) Server "1.0.0" Server(ServerCommand::ReplicaOf),
         "Confirm with NO ONE that this node replicates no other server",
         note: REPLICAOF_NOTE;
-    "module" -2 [] (0 0 0) Server "4.0.0" Container,
+    "module" -2 [] (0 0 0) Server "4.0.0" Container(&[]),
         "A container for module commands",
         subcommands: MODULE, help: help::MODULE;
     "clusterscan" -2 [READONLY NOQUEUE] (1 1 1) Cluster "9.1.0" Server(ClusterScan),

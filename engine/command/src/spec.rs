@@ -3,6 +3,7 @@
 use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
 
+use super::executor::Executor;
 pub use super::group::Group;
 use super::key_spec::KeySpec;
 use super::missing::subcommand_hint;
@@ -30,33 +31,8 @@ pub struct Command {
     pub since: &'static str,
     /// A one-line description.
     pub summary: &'static str,
-    /// Where the command is executed: a coarse view of [`Self::executor`].
-    pub place: Place,
-}
-
-/// Where a command is executed. Only [`Executor`](crate::Executor) tells all commands apart.
-#[derive(Clone, Copy, Debug)]
-pub enum Place {
-    /// At the leader of its keys' slot. Keys in several slots get CROSSSLOT, unless
-    /// `combine::gathering` supports the command.
-    Slot(Handler),
-    /// The keys may be in several slots: the command is split into one command per slot, and the
-    /// replies are merged.
-    Split(Handler, Merge),
-    /// Like [`Self::Slot`], but never on the fast path: the command may also access another
-    /// database in that slot, or the keys that the patterns of SORT name.
-    Across(Handler),
-    /// A script: in the slot of its declared keys, or else of the first key that it uses.
-    Script(ScriptGivenBy),
-    /// A subcommand of SCRIPT or FUNCTION.
-    Texts(ScriptCommand),
-    /// By the shard that holds the connection.
-    Session(SessionCommand),
-    /// A whole-keyspace command: sent to every slot.
-    Sweep(Sweep),
-    /// A container: its first argument names one of these subcommands. Only COMMAND can be called
-    /// without a subcommand.
-    Container(&'static [Command]),
+    /// What executes the command.
+    pub executor: Executor,
 }
 
 /// How a client identifies a script.
@@ -66,6 +42,8 @@ pub enum ScriptGivenBy {
     Text,
     /// By its SHA-1, as in EVALSHA.
     Name,
+    /// By the name of a library's function, as in FCALL.
+    Function,
 }
 
 /// The subcommands of SCRIPT.
@@ -78,7 +56,7 @@ pub enum ScriptCommand {
     Kill,
 }
 
-/// How the per-slot replies of a [`Place::Split`] command are merged.
+/// How the per-slot replies of a [`Executor::Split`] command are merged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Merge {
     /// Integers are added.
@@ -101,7 +79,7 @@ pub enum SessionCommand {
     SwapDb,
     Quit,
     Reset,
-    /// The subcommands of CLIENT; also the [`Place`] of the commands that this enum lacks.
+    /// The subcommands of CLIENT.
     Client,
     Command,
     /// CONFIG GET.
@@ -253,15 +231,15 @@ impl Command {
 
     /// The subcommands; empty unless the command is a container.
     pub fn subcommands(&self) -> &'static [Command] {
-        match self.place {
-            Place::Container(subcommands) => subcommands,
+        match self.executor {
+            Executor::Container(subcommands) => subcommands,
             _ => &[],
         }
     }
 
     /// Whether the command can be called without a subcommand. Among containers, only COMMAND can.
     pub fn is_callable(&self) -> bool {
-        !matches!(self.place, Place::Container(_)) || self.arity_ok(1)
+        !matches!(self.executor, Executor::Container(_)) || self.arity_ok(1)
     }
 
     /// Looks up a subcommand by `name`, ignoring case.

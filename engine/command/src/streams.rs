@@ -103,10 +103,10 @@ pub(super) const ROWS: &[Row] = commands! {
     "xautoclaim" -6 [WRITE FAST] (1 1 1) Stream "6.2.0" slot!(claim::xautoclaim),
         "Find idle pending entries and transfer them to another consumer",
         key_flags: &["RW delete"], tips: &[tip::NONDETERMINISTIC], event: Event::ByHandler;
-    "xgroup" -2 [] (0 0 0) Stream "5.0.0" Container,
+    "xgroup" -2 [] (0 0 0) Stream "5.0.0" Container(&[]),
         "A container for commands on consumer groups",
         subcommands: XGROUP, help: help::XGROUP;
-    "xinfo" -2 [] (0 0 0) Stream "5.0.0" Container,
+    "xinfo" -2 [] (0 0 0) Stream "5.0.0" Container(&[]),
         "A container for stream introspection commands",
         subcommands: XINFO, help: help::XINFO;
 };

@@ -88,12 +88,6 @@ impl Command {
         &ROWS[usize::from(self.number)]
     }
 
-    /// What executes the command.
-    #[inline]
-    pub fn executor(&self) -> Executor {
-        self.row().executor
-    }
-
     /// The [feature bits](piccolo_schema::features) that all members need for the command.
     pub fn requires(&self) -> u64 {
         self.row().requires
@@ -113,7 +107,7 @@ impl Command {
     /// What the client's shard does for a command of Pub/Sub or client tracking, or for
     /// CLIENT UNBLOCK.
     pub fn messaging(&self) -> Option<MessagingCommand> {
-        if let Executor::Messaging(which) = self.executor() { Some(which) } else { None }
+        if let Executor::Messaging(which) = self.executor { Some(which) } else { None }
     }
 
     /// How the command runs in a transaction if its keys are in several slots. A command with a
@@ -129,17 +123,17 @@ impl Command {
 
     /// What the client's shard answers for ROLE or a subcommand of SENTINEL.
     pub fn sentinel(&self) -> Option<SentinelCommand> {
-        if let Executor::Sentinel(which) = self.executor() { Some(which) } else { None }
+        if let Executor::Sentinel(which) = self.executor { Some(which) } else { None }
     }
 
     /// What the client's shard does for a command of [`server`].
     pub fn server(&self) -> Option<ServerCommand> {
-        if let Executor::Server(which) = self.executor() { Some(which) } else { None }
+        if let Executor::Server(which) = self.executor { Some(which) } else { None }
     }
 
     /// Which subcommand of ACL this is.
     pub fn acl(&self) -> Option<AclCommand> {
-        if let Executor::Acl(which) = self.executor() { Some(which) } else { None }
+        if let Executor::Acl(which) = self.executor { Some(which) } else { None }
     }
 
     /// The flags of each of the command's key specifications; never empty.
@@ -336,7 +330,7 @@ const BASIC: &[Row] = commands! {
         event: Event::ByHandler,
         note: "Only among databases 0 to 15.",
         order: Order::REMOVAL;
-    "object" -2 [] (0 0 0) Generic "2.2.3" Container,
+    "object" -2 [] (0 0 0) Generic "2.2.3" Container(&[]),
         "A container for object introspection commands",
         subcommands: containers::OBJECT, help: help::OBJECT;
     "wait" 3 [] (0 0 0) Generic "3.0.0" Session(Wait),
@@ -392,7 +386,7 @@ const BASIC: &[Row] = commands! {
         "Run a Lua script by its SHA-1";
     "evalsha_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" Script(Name),
         "Run a read-only Lua script by its SHA-1";
-    "script" -2 [] (0 0 0) Scripting "2.6.0" Container,
+    "script" -2 [] (0 0 0) Scripting "2.6.0" Container(&[]),
         "A container for commands about Lua scripts",
         subcommands: containers::SCRIPT, help: help::SCRIPT;
     "ping" -1 [FAST] (0 0 0) Connection "1.0.0" Session(Ping),
@@ -423,23 +417,23 @@ const BASIC: &[Row] = commands! {
     "reset" 1 [NOSCRIPT LOADING STALE FAST NO_AUTH] (0 0 0) Connection "6.2.0" Session(Reset),
         "Reset the connection",
         allows_busy: true;
-    "client" -2 [] (0 0 0) Connection "2.4.0" Container,
+    "client" -2 [] (0 0 0) Connection "2.4.0" Container(&[]),
         "A container for client connection commands",
         subcommands: containers::CLIENT, help: help::CLIENT;
-    "command" -1 [LOADING STALE] (0 0 0) Server "2.8.13" Container,
+    "command" -1 [LOADING STALE] (0 0 0) Server "2.8.13" Container(&[]),
         "Get array of command details",
         subcommands: containers::COMMAND, help: help::COMMAND, tips: &[tip::UNORDERED],
         categories: "@connection @slow";
-    "config" -2 [] (0 0 0) Server "2.0.0" Container,
+    "config" -2 [] (0 0 0) Server "2.0.0" Container(&[]),
         "A container for server configuration commands",
         subcommands: containers::CONFIG, help: help::CONFIG;
-    "latency" -2 [] (0 0 0) Server "2.8.13" Container,
+    "latency" -2 [] (0 0 0) Server "2.8.13" Container(&[]),
         "A container for latency diagnostics commands",
         subcommands: containers::LATENCY, help: help::LATENCY;
-    "memory" -2 [] (0 0 0) Server "4.0.0" Container,
+    "memory" -2 [] (0 0 0) Server "4.0.0" Container(&[]),
         "A container for memory diagnostics commands",
         subcommands: containers::MEMORY, help: help::MEMORY;
-    "slowlog" -2 [] (0 0 0) Server "2.2.12" Container,
+    "slowlog" -2 [] (0 0 0) Server "2.2.12" Container(&[]),
         "A container for slow log commands",
         subcommands: containers::SLOWLOG, help: help::SLOWLOG;
     "shutdown" -1 [ADMIN NOSCRIPT LOADING STALE NO_MULTI] (0 0 0) Server "1.0.0" Session(Shutdown),
@@ -483,7 +477,7 @@ const BASIC: &[Row] = commands! {
     "unwatch" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "2.2.0" Session(Unwatch),
         "Forget about all watched keys",
         allows_busy: true;
-    "cluster" -2 [] (0 0 0) Cluster "3.0.0" Container,
+    "cluster" -2 [] (0 0 0) Cluster "3.0.0" Container(&[]),
         "A container for cluster commands, on the cluster port",
         subcommands: containers::CLUSTER, help: help::CLUSTER;
     "readonly" 1 [LOADING STALE FAST] (0 0 0) Cluster "3.0.0" Session(Readonly),

@@ -608,26 +608,9 @@ fn command_describes_the_command_table() {
 }
 
 #[test]
-fn the_released_place_of_a_command_is_a_view_of_its_executor() {
-    for (name, executor, place) in [
-        ("save", "Server(Save)", "Session(Client)"),
-        ("acl|list", "Acl(List)", "Session(Client)"),
-        ("subscribe", "Messaging(Subscribe(Channel))", "Session(Client)"),
-        ("role", "Sentinel(Role)", "Session(Client)"),
-        ("fcall", "FunctionCall", "Script(Text)"),
-        ("function|dump", "Function(Dump)", "Texts(Load)"),
-        ("script|show", "ScriptShow", "Texts(Exists)"),
-    ] {
-        let command = find_full(name.as_bytes()).unwrap();
-        assert_eq!(format!("{:?}", command.executor()), executor);
-        assert_eq!(format!("{:?}", command.place), place);
-    }
-}
-
-#[test]
 fn only_subcommands_of_client_are_executed_as_client() {
     let is_client =
-        |it: &&Command| matches!(it.executor(), Executor::Session(SessionCommand::Client));
+        |it: &&Command| matches!(it.executor, Executor::Session(SessionCommand::Client));
     for command in lookup::all_with_subcommands().filter(is_client) {
         assert!(command.name.starts_with("client|"), "{}", command.name);
     }

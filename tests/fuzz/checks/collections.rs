@@ -2,7 +2,7 @@
 //! Nothing may panic, each command has one reply, and a replica must match its leader.
 
 use piccolo_command::spec::Group;
-use piccolo_command::{self as command, Place};
+use piccolo_command::{self as command, Executor};
 use piccolo_resp::{Args, Limits, Parser, Reply};
 use piccolo_schema::ids::{ClusterId, Version};
 use piccolo_schema::time::UnixMillis;
@@ -103,8 +103,10 @@ impl Slot {
         let (bytes, mut spans) = (reply::line(line), Vec::new());
         Parser::new(Limits::default()).next(&bytes, 0, &mut spans).expect("a command");
         let args = Args::new(&bytes, &spans);
-        let handler = match command::resolve(&args).map(|command| command.place) {
-            Ok(Place::Slot(handler) | Place::Across(handler) | Place::Split(handler, _)) => handler,
+        let handler = match command::resolve(&args).map(|command| command.executor) {
+            Ok(
+                Executor::Slot(handler) | Executor::Across(handler) | Executor::Split(handler, _),
+            ) => handler,
             Ok(place) => panic!("{place:?} is not of one slot"),
             Err(_) => return false,
         };

@@ -3,7 +3,7 @@
 use piccolo_command::lookup::all_with_subcommands;
 use piccolo_command::pubsub::MessagingCommand::{Publish, Subscribe};
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Place};
+use piccolo_command::{Command, Executor};
 
 use super::{assert_error, call_ok, connect_as};
 use crate::collections::models::call_line;
@@ -34,13 +34,13 @@ fn has_keys(command: &Command) -> bool {
     command.keys.first > 0
         && !command.flags.contains(Flags::PUBSUB)
         && command.name != "clusterscan"
-        || matches!(command.place, Place::Script(_))
+        || matches!(command.executor, Executor::Script(_))
 }
 
 /// A call in which every argument is `1`, which is a valid key, channel and number of keys.
 fn words_of(command: &Command) -> Vec<&'static str> {
     let mut words: Vec<_> = command.name.split('|').collect();
-    let is_script = matches!(command.place, Place::Script(_));
+    let is_script = matches!(command.executor, Executor::Script(_));
     words.resize(usize::from(command.arity.unsigned_abs()) + usize::from(is_script), "1");
     words
 }

@@ -13,7 +13,7 @@ use super::{Denial, DenialReason};
 use crate::command_names::CommandNames;
 use crate::monitor::MonitorFeed;
 use crate::refused::RefusedCommands;
-use crate::{Command, Place, Sweep};
+use crate::{Command, Executor, Sweep};
 
 /// The highest value of `acllog-max-len`.
 pub const LOG_ENTRIES_MAX: usize = 16_384;
@@ -96,9 +96,9 @@ impl Audit {
 
     /// Records `command` if it is FLUSHALL or FLUSHDB.
     pub fn record_if_flush(&self, command: &Command, database: Database, actor: Actor<'_>) {
-        match command.place {
-            Place::Sweep(Sweep::FlushAll) => self.record(command.name, actor, b""),
-            Place::Sweep(Sweep::FlushDb) => {
+        match command.executor {
+            Executor::Sweep(Sweep::FlushAll) => self.record(command.name, actor, b""),
+            Executor::Sweep(Sweep::FlushDb) => {
                 self.record(command.name, actor, format!("database {database}").as_bytes());
             }
             _ => {}

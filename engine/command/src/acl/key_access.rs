@@ -4,9 +4,10 @@
 use piccolo_resp::Args;
 
 use crate::arguments::is_keyword;
+use crate::executor::Executor;
 use crate::script::declared_keys;
 use crate::server::ServerCommand;
-use crate::spec::{Command, Place};
+use crate::spec::Command;
 
 bitflags::bitflags! {
     /// Access to a key. A command that needs neither, such as EXISTS, is allowed by either.
@@ -34,7 +35,7 @@ pub(crate) fn flags_of_keys(
     command: &Command,
     args: &Args<'_>,
 ) -> impl Iterator<Item = (usize, &'static str)> {
-    let is_script = matches!(command.place, Place::Script(_));
+    let is_script = matches!(command.executor, Executor::Script(_));
     let declared = is_script.then(|| declared_keys(args.get(2), args.len()).ok()).flatten();
     let listed = (!has_only_routing_keys(command)).then(|| command.keys(args));
     let flags = command.key_flags();

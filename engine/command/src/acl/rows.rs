@@ -9,7 +9,7 @@ use AclCommand::{
 };
 
 pub(crate) const ROWS: &[Row] = commands! {
-    "acl" -2 [] (0 0 0) Server "6.0.0" Container,
+    "acl" -2 [] (0 0 0) Server "6.0.0" Container(&[]),
         "A container for commands about users",
         subcommands: ACL, help: help::ACL;
 };

@@ -1,20 +1,21 @@
 //! The rows of FCALL and FUNCTION.
 
-use crate::executor::Executor::{Container, Function, FunctionCall, ScriptShow, Session};
+use crate::executor::Executor::{Container, Function, Script, ScriptShow, Session};
 use crate::row::{Row, commands, tip};
 use crate::spec::Command;
+use crate::spec::ScriptGivenBy;
 use crate::spec::SessionCommand::Help;
 use FunctionCommand::{Delete, Dump, Flush, Kill, List, Load, Restore, Stats};
 
 const CHANGE_TIPS: &[&str] = &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED];
 
 pub(crate) const ROWS: &[Row] = commands! {
-    "fcall" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "7.0.0" FunctionCall,
+    "fcall" -3 [SCRIPT MAY_WRITE] (0 0 0) Scripting "7.0.0" Script(ScriptGivenBy::Function),
         "Call a function",
         note: "See [functions](../applications/scripts.md#functions).";
-    "fcall_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" FunctionCall,
+    "fcall_ro" -3 [SCRIPT READONLY] (0 0 0) Scripting "7.0.0" Script(ScriptGivenBy::Function),
         "Call a read-only function";
-    "function" -2 [] (0 0 0) Scripting "7.0.0" Container,
+    "function" -2 [] (0 0 0) Scripting "7.0.0" Container(&[]),
         "A container for commands about function libraries",
         subcommands: FUNCTION, help: HELP;
 };
@@ -92,7 +93,7 @@ pub enum FunctionCommand {
 impl Command {
     /// Which subcommand of FUNCTION this is.
     pub fn function(&self) -> Option<FunctionCommand> {
-        if let Function(which) = self.executor() { Some(which) } else { None }
+        if let Function(which) = self.executor { Some(which) } else { None }
     }
 
     /// Whether this is FUNCTION LOAD, DELETE, FLUSH or RESTORE.
@@ -102,11 +103,11 @@ impl Command {
 
     /// Whether this is SCRIPT SHOW.
     pub fn shows_script(&self) -> bool {
-        matches!(self.executor(), ScriptShow)
+        matches!(self.executor, ScriptShow)
     }
 
     /// Whether this is FCALL or `FCALL_RO`.
     pub fn calls_function(&self) -> bool {
-        matches!(self.executor(), FunctionCall)
+        matches!(self.executor, Script(ScriptGivenBy::Function))
     }
 }

@@ -20,13 +20,14 @@ use crate::bad_argument::BadArgument;
 use crate::command_names::CommandNames;
 use crate::durability::Durability;
 use crate::error_kind::REMOTE_REPLY_TOO_LONG_PREFIX;
+use crate::executor::Executor;
 use crate::in_slot;
 use crate::monitor::{Lines, Origin};
 use crate::pubsub::counts::SubscriberCounts;
 use crate::pubsub::{MessagingCommand, TopicKind, UncommittedMessages};
 use crate::run::READ_ONLY_SETTING_ERROR;
 use crate::script::gauges::{ScriptGauges, ScriptKind};
-use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
+use crate::spec::{Command, Flags, Group, Merge, ResolveError, SessionCommand};
 use crate::time::TimeSource;
 use crate::{ReplyErrorKind, databases, docs, help, lookup, missing};
 
@@ -306,36 +307,39 @@ impl ScriptRun<'_, '_> {
             resolve_error_text(&error, args.get(0))
         })?;
         self.caller.check(command, args, self.audit, self.keyspace.now())?;
-        match (command.place, args.len()) {
+        match (command.executor, args.len()) {
             // Check the time limit first: after a slow command, the next check would come too late.
             _ if may_take_long(command) && self.timer.has_expired() => {
                 return Err(self.killed_error().into());
             }
-            (Place::Slot(_) | Place::Split(..) | Place::Across(_) | Place::Sweep(_), _) => {
+            (
+                Executor::Slot(_) | Executor::Split(..) | Executor::Across(_) | Executor::Sweep(_),
+                _,
+            ) => {
                 self.check_keys(command, args)?;
                 if command.is_write() {
                     self.check_write(command, args)?;
                 } else if args.len() > 2
                     && command.group.layout() == Group::String
-                    && matches!(command.place, Place::Split(_, Merge::Values))
+                    && matches!(command.executor, Executor::Split(_, Merge::Values))
                 {
                     self.check_mget_size(args)?;
                 }
                 in_slot::run(command, args, self.next_random_seed, self.keyspace, reply);
             }
-            (Place::Session(C::Ping), 1) => reply.status("PONG"),
-            (Place::Session(C::Ping | C::Echo), 2) => reply.bulk(args.get(1)),
-            (Place::Session(C::Time), _) => self.time.write(self.keyspace.now(), reply),
-            (Place::Session(C::LastSave), _) => reply.integer(self.lastsave_reply as i64),
-            (Place::Session(C::Wait), _) => self.durability.wait(args, reply),
-            (Place::Session(C::WaitAof), _) => self.durability.write_synced_counts(args, reply),
-            (Place::Session(C::Info), _) => info::write(self, args, reply)?,
+            (Executor::Session(C::Ping), 1) => reply.status("PONG"),
+            (Executor::Session(C::Ping | C::Echo), 2) => reply.bulk(args.get(1)),
+            (Executor::Session(C::Time), _) => self.time.write(self.keyspace.now(), reply),
+            (Executor::Session(C::LastSave), _) => reply.integer(self.lastsave_reply as i64),
+            (Executor::Session(C::Wait), _) => self.durability.wait(args, reply),
+            (Executor::Session(C::WaitAof), _) => self.durability.write_synced_counts(args, reply),
+            (Executor::Session(C::Info), _) => info::write(self, args, reply)?,
             // COMMAND is the only container that resolves without a subcommand.
-            (Place::Session(C::Command) | Place::Container(_), _) => {
+            (Executor::Session(C::Command) | Executor::Container(_), _) => {
                 docs::command_with_names(self.audit.command_names.get(), args, reply);
             }
-            (Place::Session(C::Help), _) => help::write(args, reply),
-            (Place::Session(C::Select), _) => {
+            (Executor::Session(C::Help), _) => help::write(args, reply),
+            (Executor::Session(C::Select), _) => {
                 let (locator, current) = (self.keyspace.locator(), self.keyspace.database());
                 self.keyspace.select(databases::parse_in_same_slot(locator, current, args.get(1))?);
                 reply.ok();
@@ -452,7 +456,7 @@ impl ScriptRun<'_, '_> {
         self.has_written = true;
         let database = self.keyspace.database();
         // A flush of many slots makes the script start again at a coordinator, which records it.
-        if matches!(command.place, Place::Sweep(_))
+        if matches!(command.executor, Executor::Sweep(_))
             && (self.keyspace.locator().database_slot(database).is_some()
                 || *self.restart != Restart::Allowed)
         {
@@ -499,7 +503,7 @@ fn resolve_error_text(error: &ResolveError, name: &[u8]) -> String {
 fn may_take_long(command: &Command) -> bool {
     use Group::{Bitmap, Hash, List, Set, SortedSet, Stream};
     command.flags.contains(Flags::MAY_TAKE_LONG)
-        || matches!(command.place, Place::Sweep(_))
+        || matches!(command.executor, Executor::Sweep(_))
         || !command.flags.contains(Flags::FAST)
             && matches!(command.group.layout(), Bitmap | Hash | List | Set | SortedSet | Stream)
 }

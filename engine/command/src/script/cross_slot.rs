@@ -32,7 +32,7 @@ use crate::function::{FUNCTION_NOT_FOUND_ERROR, Function, SharedCatalog};
 use crate::pubsub::counts::SubscriberCounts;
 use crate::pubsub::{Message, UncommittedMessages};
 use crate::time::TimeSource;
-use crate::{Command, Place, ReplyErrorKind, SessionCommand, lookup};
+use crate::{Command, Executor, ReplyErrorKind, SessionCommand, lookup};
 
 /// The most idle VMs that a shard keeps. Each takes about 400 KiB, and a millisecond to create.
 const SPARE_MACHINES_MAX: usize = 32;
@@ -442,7 +442,7 @@ impl<'h, 'r, 'a, 'k> SuspendingHost<'h, 'r, 'a, 'k> {
 impl Host for SuspendingHost<'_, '_, '_, '_> {
     /// Whether `call` can answer now. If not, records the command, and the script is suspended.
     fn is_ready(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> bool {
-        use Place::{Across, Slot, Split, Sweep};
+        use Executor::{Across, Slot, Split, Sweep};
         self.own_reply.clear();
         if self.reply.is_some() {
             return true;
@@ -452,14 +452,14 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
         let args = buffers.args();
         let allowed = lookup::resolve(&args).ok().filter(|it| run.caller.allows(it, &args));
         // Statistics and the audit log record refusals and flushes at once.
-        let is_recorded = allowed.is_none_or(|it| matches!(it.place, Sweep(_)) && it.is_write());
+        let is_recorded = allowed.is_none_or(|it| matches!(it.executor, Sweep(_)) && it.is_write());
         if is_recorded && self.certainty != Certainty::Final {
             self.is_interrupted = true;
             Reply::new(&mut self.own_reply, resp3).error(INTERRUPTED_ERROR);
             return true;
         }
         let Some(command) = allowed else { return true };
-        if matches!(command.place, Slot(_) | Split(..) | Across(_) | Sweep(_)) {
+        if matches!(command.executor, Slot(_) | Split(..) | Across(_) | Sweep(_)) {
             if command.is_write()
                 && let Err(text) = run.check_write(command, &args)
             {
@@ -467,7 +467,7 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
                 return true;
             }
             run.show_to_monitors(&args, &mut self.local.buffers.monitor_lines);
-        } else if matches!(command.place, Place::Session(SessionCommand::Time)) {
+        } else if matches!(command.executor, Executor::Session(SessionCommand::Time)) {
             let time = self.repetition.next_time(run.time.next_unix_micros(run.keyspace.now()));
             Reply::new(&mut self.own_reply, resp3).time_micros(time);
             run.show_to_monitors(&args, &mut self.local.buffers.monitor_lines);

@@ -62,7 +62,7 @@ impl ScriptKind {
 
     /// Whether a command is exempt from [`Self::busy_error`].
     pub fn allows_while_busy(self, command: &Command) -> bool {
-        match command.executor() {
+        match command.executor {
             Executor::Function(FunctionCommand::Kill | FunctionCommand::Stats) => {
                 self == Self::Function
             }

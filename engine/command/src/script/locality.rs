@@ -10,7 +10,7 @@ use piccolo_store::KeyHasher;
 
 use super::{ScriptKind, ScriptingState};
 use crate::spec::Flags;
-use crate::{Command, Place, SessionCommand, lookup};
+use crate::{Command, Executor, SessionCommand, lookup};
 
 /// Beyond this many scripts, all are forgotten.
 const SCRIPTS_MAX: usize = 10_000;
@@ -133,7 +133,8 @@ fn check_source(text: &[u8]) -> (Locality, ScriptReads) {
     let commands: Option<Vec<_>> = declared_key_calls(text)
         .and_then(|calls| calls.iter().map(command_if_keys_are_declared).collect());
     let Some(commands) = commands else { return (Locality::Unknown, ScriptReads::AnyKeys) };
-    let is_select = |it: &&Command| matches!(it.place, Place::Session(SessionCommand::Select));
+    let is_select =
+        |it: &&Command| matches!(it.executor, Executor::Session(SessionCommand::Select));
     let reads = if !commands.iter().any(|it| it.flags.contains(Flags::READONLY)) {
         ScriptReads::Nothing
     } else if commands.iter().any(is_select) {
@@ -151,9 +152,9 @@ pub(crate) fn uses_only_declared_keys(calls: &[DeclaredKeyCall<'_>]) -> bool {
 
 /// The command of a call that uses no key but a declared one.
 fn command_if_keys_are_declared(call: &DeclaredKeyCall<'_>) -> Option<&'static Command> {
-    lookup::find(call.command).filter(|command| match command.place {
-        Place::Session(_) => true,
-        Place::Slot(_) | Place::Split(..) => {
+    lookup::find(call.command).filter(|command| match command.executor {
+        executor if executor.is_at_client() => true,
+        Executor::Slot(_) | Executor::Split(..) => {
             let keys = command.keys;
             call.has_declared_key
                 && !command.is_atomic_across_slots()

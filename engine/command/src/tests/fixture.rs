@@ -56,8 +56,10 @@ impl Slot {
         let mut reply = Reply::new(&mut out, false).after(self.earlier_reply_bytes);
         let internal = find_internal(args.get(0)).filter(|command| command.arity_ok(args.len()));
         let found = internal.map_or_else(|| resolve(args), Ok);
-        match found.map(|command| command.place) {
-            Ok(Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler)) => {
+        match found.map(|command| command.executor) {
+            Ok(
+                Executor::Slot(handler) | Executor::Split(handler, _) | Executor::Across(handler),
+            ) => {
                 let hasher = KeyHasher::new(ClusterId(7));
                 let changes = Some(&mut self.changes);
                 self.version = self.version.next();
@@ -67,7 +69,7 @@ impl Slot {
                 handler(args, &mut keyspace, &mut reply);
                 self.cleared.extend(keyspace.take_cleared());
             }
-            Ok(Place::Session(SessionCommand::Help)) => help::write(args, &mut reply),
+            Ok(Executor::Session(SessionCommand::Help)) => help::write(args, &mut reply),
             Ok(_) => docs::command(args, &mut reply),
             Err(error) => reply.error(&error.to_string()),
         }

@@ -7,7 +7,7 @@ use crate::shard::protocol::Kind;
 use crate::shard::protocol::internal::Internal;
 use piccolo_command::plain_read::is_plain_read;
 use piccolo_command::script::forwarded_keys;
-use piccolo_command::{Command, Place, find_internal, resolve};
+use piccolo_command::{Command, Executor, find_internal, resolve};
 use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_schema::database::Database;
@@ -147,7 +147,7 @@ impl KeySampler {
             let bytes = args.get(index);
             self.record_key(database, Key { bytes, hash: hasher.hash(bytes) }, is_plain_read);
         };
-        if !matches!(command.place, Place::Script(_)) {
+        if !matches!(command.executor, Executor::Script(_)) {
             command.keys(args).take(SAMPLE_ITEMS_MAX).for_each(record);
         } else if let Ok(keys) = forwarded_keys(args) {
             keys.take(SAMPLE_ITEMS_MAX).for_each(record);

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use piccolo_command::number::CommandNumber;
 use piccolo_command::plain_read::is_plain_read;
-use piccolo_command::{Command, Place};
+use piccolo_command::{Command, Executor};
 
 use super::counters::Counters;
 use super::durations::Path;
@@ -16,7 +16,7 @@ use super::transactions::TransactionGauges;
 static KEY_COMMANDS: LazyLock<BTreeSet<CommandNumber>> = LazyLock::new(|| {
     let has_keys = |it: &&Command| {
         it.keys.first != 0
-            || matches!(it.place, Place::Slot(_) | Place::Split(..) | Place::Script(_))
+            || matches!(it.executor, Executor::Slot(_) | Executor::Split(..) | Executor::Script(_))
     };
     piccolo_command::all().iter().filter(has_keys).map(|it| it.number).collect()
 });

@@ -1,6 +1,6 @@
 //! Piccolo's side of the comparison: one slot, or a shard with a client.
 
-use piccolo_command::{self as command, Place, docs};
+use piccolo_command::{self as command, Executor, docs};
 use piccolo_core::shard::{ConnectionId, Control, ListenerKind, Shard, ShardConfig};
 use piccolo_resp::{Args, Limits, Parsed, Parser, Reply};
 use piccolo_schema::ids::{ClusterId, NodeId, Version};
@@ -31,15 +31,17 @@ impl Slot {
         let args = Args::new(&bytes, &spans);
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, self.resp3);
-        match command::resolve(&args).map(|command| command.place) {
-            Ok(Place::Slot(handler) | Place::Across(handler) | Place::Split(handler, _)) => {
+        match command::resolve(&args).map(|command| command.executor) {
+            Ok(
+                Executor::Slot(handler) | Executor::Across(handler) | Executor::Split(handler, _),
+            ) => {
                 self.execute(handler, &args, &mut reply);
             }
-            Ok(Place::Sweep(command::Sweep::Keys)) => {
+            Ok(Executor::Sweep(command::Sweep::Keys)) => {
                 let handler = internal(b"slot.keys");
                 self.execute(handler, &args, &mut reply);
             }
-            Ok(Place::Session(command::SessionCommand::Command) | Place::Container(_)) => {
+            Ok(Executor::Session(command::SessionCommand::Command) | Executor::Container(_)) => {
                 docs::command(&args, &mut reply);
             }
             Ok(place) => panic!("{place:?} is not of one slot"),
@@ -58,8 +60,8 @@ impl Slot {
 }
 
 fn internal(name: &[u8]) -> command::Handler {
-    match command::find_internal(name).map(|command| command.place) {
-        Some(Place::Slot(handler)) => handler,
+    match command::find_internal(name).map(|command| command.executor) {
+        Some(Executor::Slot(handler)) => handler,
         other => panic!("{other:?} is not of one slot"),
     }
 }

@@ -6,7 +6,7 @@ use piccolo_command as command;
 use piccolo_command::blocking::{Blocking, Timeout};
 use piccolo_command::script::declared_keys;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Place, ResolveError};
+use piccolo_command::{Command, Executor, ResolveError};
 use piccolo_resp::parse::{Parsed, Parser, ProtocolError};
 use piccolo_resp::prefix::CommandPrefix;
 use piccolo_resp::{Args, Span};
@@ -154,7 +154,7 @@ pub(super) fn shared_slot(
 ) -> Option<(Slot, usize)> {
     let first = usize::from(command.keys.first);
     let may_use_fast_path =
-        first != 0 && matches!(command.place, Place::Slot(_) | Place::Split(..));
+        first != 0 && matches!(command.executor, Executor::Slot(_) | Executor::Split(..));
     if may_use_fast_path && command.keys.is_single_key() {
         return Some((locator.slot(session.database, args.get(first)), first));
     }
@@ -170,7 +170,7 @@ fn shared_slot_of_several_keys(
 ) -> Option<(Slot, usize)> {
     let waits = || Blocking::parse(command, args).is_some_and(|it| it.timeout != Timeout::NoWait);
     let database = session.database;
-    match command.place {
+    match command.executor {
         // Keys that only the locator puts together must get CROSSSLOT.
         _ if session.listener_kind == ListenerKind::Cluster
             && differ(hash_slots(command, args)) =>
@@ -178,10 +178,10 @@ fn shared_slot_of_several_keys(
             None
         }
         _ if command.flags.contains(Flags::BLOCKING) && waits() => None,
-        Place::Slot(_) | Place::Split(..) if command.keys.first != 0 => {
+        Executor::Slot(_) | Executor::Split(..) if command.keys.first != 0 => {
             slot_of_all(locator, command.keys(args), database, args)
         }
-        Place::Script(_) => {
+        Executor::Script(_) => {
             slot_of_all(locator, declared_keys(args.get(2), args.len()).ok()?, database, args)
         }
         _ => None,

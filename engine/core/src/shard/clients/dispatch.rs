@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::number::OTHER;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Merge, Pipelining, Place, Sweep};
+use piccolo_command::{Command, Executor, Merge, Pipelining, Sweep};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::features::SUPPORTED;
@@ -88,12 +88,12 @@ impl DispatchResult {
 impl Invocation<'_> {
     /// The single slot that answers the command in `database`, if there is one.
     fn slot_in(&self, locator: &Locator, database: Database, port: ListenerKind) -> Option<Slot> {
-        match self.command.place {
-            Place::Slot(_) | Place::Split(..) | Place::Across(_) => self
+        match self.command.executor {
+            Executor::Slot(_) | Executor::Split(..) | Executor::Across(_) => self
                 .slot_of(locator, self.command.keys(&self.args), database)
                 .or_else(|| self.command.swap_slot(locator, database, &self.args)),
             // On the cluster port, a sweep covers only the slots of this node.
-            Place::Sweep(sweep) if sweep != Sweep::FlushAll && port != ListenerKind::Cluster => {
+            Executor::Sweep(sweep) if sweep != Sweep::FlushAll && port != ListenerKind::Cluster => {
                 locator.database_slot(database)
             }
             _ => None,
@@ -388,7 +388,9 @@ impl Clients {
         match plan_command(context, command, args, database, slot, listener_kind) {
             CommandPlan::Coordinator => transactions::begin(&mut self.io(slots, env), call),
             // Fetch the keys in pages: the slot may be large.
-            CommandPlan::InSlot(slot) if matches!(command.place, Place::Sweep(Sweep::Keys)) => {
+            CommandPlan::InSlot(slot)
+                if matches!(command.executor, Executor::Sweep(Sweep::Keys)) =>
+            {
                 let task = || list_keys(slot, database, args.get(1).to_vec(), usize::MAX);
                 let is_begun = begin_task(connections, &mut env.context, connection_id, task);
                 DispatchResult::accepted_if(is_begun)

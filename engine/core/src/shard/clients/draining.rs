@@ -5,7 +5,7 @@
 //! connection. The session therefore outlives its socket, and still counts as a client.
 
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Place};
+use piccolo_command::{Command, Executor};
 
 use super::Clients;
 use super::connection::Connection;
@@ -65,7 +65,7 @@ impl Clients {
 pub(super) fn only_replies(command: &Command) -> bool {
     command.flags.contains(Flags::READONLY)
         && !command.flags.contains(Flags::BLOCKING)
-        && !matches!(command.place, Place::Script(_))
+        && !matches!(command.executor, Executor::Script(_))
 }
 
 /// As in Redis, the commands behind a blocked one are dropped. That includes a pop whose reply was

@@ -197,7 +197,7 @@ impl Session {
     /// Commands that only change the connection, such as SELECT, are plain even in strict mode.
     /// Additions keep their class too.
     fn class_of_unsent(&self, Invocation { command, args, .. }: &Invocation<'_>) -> OrderClass {
-        match (command.executor(), &self.transaction) {
+        match (command.executor, &self.transaction) {
             (Executor::Session(SessionCommand::Exec), Some(it)) if !it.has_queueing_error => {
                 OrderClass::Barrier
             }

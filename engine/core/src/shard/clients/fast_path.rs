@@ -8,7 +8,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use piccolo_command::number::CommandNumber;
 use piccolo_command::plain_read::is_plain_read;
-use piccolo_command::{OrderClass, Pipelining, Place};
+use piccolo_command::{Executor, OrderClass, Pipelining};
 use piccolo_resp::{Args, Reply, Span};
 use piccolo_schema::ids::Slot;
 
@@ -53,7 +53,7 @@ pub(crate) fn run_fast_path(
             break;
         };
         if outbox.is_longer_than_or_full(*turn_output_limit)
-            || matches!(command.place, Place::Script(_))
+            || matches!(command.executor, Executor::Script(_))
         {
             break;
         }
@@ -138,7 +138,7 @@ impl Clients {
             || !session.is_in_plain_mode()
             || session.batch.is_some()
             || session.replies.ready_bytes() + outbox.unsent_bytes() > QUEUED_REPLY_BYTES_MAX
-            || matches!(command.place, Place::Script(_))
+            || matches!(command.executor, Executor::Script(_))
             || ParsedCommand::has_long_command(std::slice::from_ref(item))
             || self.forwarder.would_overtake_here(slots, &session.replies, slot)
             || !context.skips_checks

@@ -5,7 +5,7 @@
 //! permissions. So no other path tests for listeners.
 
 use piccolo_command::monitor::{BACKLOG_BYTES_MAX, Lines, Origin};
-use piccolo_command::{Command, Place, SessionCommand, find};
+use piccolo_command::{Command, Executor, SessionCommand, find};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 
@@ -56,13 +56,13 @@ impl Clients {
         }
         let (context, mut lines, mut database) = (&env.context, Lines::default(), session.database);
         let mut push = |command: &Command, args: &Args<'_>| {
-            if matches!(command.place, Place::Session(SessionCommand::Select)) {
+            if matches!(command.executor, Executor::Session(SessionCommand::Select)) {
                 let selected = selectable_database(context, session.listener_kind, args.get(1));
                 database = selected.unwrap_or(database);
             }
             lines.push(origin(slots, context, session, database), command, args);
         };
-        if matches!(call.command.place, Place::Session(SessionCommand::Exec)) {
+        if matches!(call.command.executor, Executor::Session(SessionCommand::Exec)) {
             let transaction = session.transaction.iter().filter(|it| !it.has_queueing_error);
             for queued in transaction.flat_map(|it| &it.commands) {
                 queued.with_args(|args| push(queued.command, args));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use piccolo_command::number::CommandNumber;
 use piccolo_command::run::execabort_error;
-use piccolo_command::{Command, OrderClass, Pipelining, Place, ResolveError, SessionCommand};
+use piccolo_command::{Command, Executor, OrderClass, Pipelining, ResolveError, SessionCommand};
 use piccolo_resp::Args;
 use piccolo_resp::parse::Parser;
 use piccolo_schema::database::Database;
@@ -508,7 +508,7 @@ pub(crate) fn is_valid_name(name: &[u8]) -> bool {
 fn is_never_queued(command: &Command) -> bool {
     use SessionCommand as C;
     matches!(
-        command.place,
-        Place::Session(C::Multi | C::Exec | C::Discard | C::Watch | C::Reset | C::Quit)
+        command.executor,
+        Executor::Session(C::Multi | C::Exec | C::Discard | C::Watch | C::Reset | C::Quit)
     )
 }

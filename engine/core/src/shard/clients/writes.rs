@@ -2,7 +2,7 @@
 
 use piccolo_command::script::ScriptingState;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Place, SessionCommand};
+use piccolo_command::{Command, Executor, SessionCommand};
 use piccolo_resp::Args;
 use piccolo_schema::time::Moment;
 
@@ -19,13 +19,13 @@ impl Session {
         (scripts, now): (&ScriptingState, Moment),
         is_write: fn(&Command) -> bool,
     ) -> Option<bool> {
-        let writes = |command: &Command, args: &Args<'_>, is_queued| match command.place {
-            Place::Script(_) if is_write(command) => {
+        let writes = |command: &Command, args: &Args<'_>, is_queued| match command.executor {
+            Executor::Script(_) if is_write(command) => {
                 scripts.declares_no_writes(command, args.get(1), is_queued, now).ok().map(|it| !it)
             }
             _ => Some(is_write(command)),
         };
-        if !matches!(command.place, Place::Session(SessionCommand::Exec)) {
+        if !matches!(command.executor, Executor::Session(SessionCommand::Exec)) {
             return writes(command, args, false);
         }
         let queue = self.transaction.iter().flat_map(|it| &it.commands);

@@ -2,7 +2,7 @@
 //! decodes it, and all other code decides by the [`Cause`].
 
 use piccolo_command::run::{any_command, execabort_error, execabort_reason};
-use piccolo_command::{Place, ReplyErrorKind};
+use piccolo_command::{Executor, ReplyErrorKind};
 use piccolo_schema::link::{ReplySource, RequestKind};
 
 use super::answer::MALFORMED_REQUEST;
@@ -153,7 +153,9 @@ pub(crate) fn into_reply(result: ReplyResult) -> Vec<u8> {
 /// Whether a script writes the whole reply to this request.
 pub(crate) fn is_script(kind: RequestKind, body: &[u8]) -> bool {
     match kind {
-        RequestKind::Command => any_command(kind, body, |it| matches!(it.place, Place::Script(_))),
+        RequestKind::Command => {
+            any_command(kind, body, |it| matches!(it.executor, Executor::Script(_)))
+        }
         RequestKind::Unit => false,
         RequestKind::Sweep => {
             matches!(Step::decode(body), Some(Step::Try(it)) if is_script(it.kind, it.body))

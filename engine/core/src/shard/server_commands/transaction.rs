@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use piccolo_command::run::execabort_error;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Executor, Place, SessionCommand};
+use piccolo_command::{Executor, SessionCommand};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::Version;
@@ -132,13 +132,13 @@ impl ServerCommandCall<'_> {
     fn attribute_to_caller(&self, queue: &mut [QueuedCommand]) {
         let Some(session) = self.session() else { return };
         for queued in queue {
-            match queued.command.place {
-                Place::Script(_) if session.login.user.is_some() => {
+            match queued.command.executor {
+                Executor::Script(_) if session.login.user.is_some() => {
                     queued.encoded_resp = queued.with_args(|args| {
                         session.script_caller().encode_eval(queued.command, args.get(1), args)
                     });
                 }
-                Place::Sweep(_) => {
+                Executor::Sweep(_) => {
                     let audit = &self.env.context.users.shared.audit;
                     audit.record_if_flush(queued.command, queued.database, session.actor());
                 }
@@ -155,7 +155,7 @@ impl ServerCommandCall<'_> {
     ) -> BTreeMap<usize, Task> {
         let mut tasks = BTreeMap::new();
         for (position, queued) in queue.iter().enumerate() {
-            if matches!(queued.command.place, Place::Session(SessionCommand::Info))
+            if matches!(queued.command.executor, Executor::Session(SessionCommand::Info))
                 && transactions::known_reply(known, position).is_none()
             {
                 let info = queued.with_args(|args| self.keyspace_info(args));
@@ -168,7 +168,7 @@ impl ServerCommandCall<'_> {
     /// The task of a queued command that covers several slots.
     fn multi_slot_task(&self, queued: &QueuedCommand) -> Option<Task> {
         let context = &self.env.context;
-        let Place::Sweep(sweep) = queued.command.place else {
+        let Executor::Sweep(sweep) = queued.command.executor else {
             let bytes_max = self.clients.connections.budget.bytes_max();
             return multi_key_task(context.locator.clone(), queued, bytes_max);
         };
@@ -192,7 +192,7 @@ impl ServerCommandCall<'_> {
         let mut local = Vec::new();
         for (position, queued) in queue.iter().enumerate() {
             // Spares most commands from being parsed.
-            if matches!(queued.command.place, Place::Slot(_) | Place::Split(..))
+            if matches!(queued.command.executor, Executor::Slot(_) | Executor::Split(..))
                 && queued.slot.is_some()
                 && queued.precomputed_reply.is_empty()
             {
@@ -200,7 +200,7 @@ impl ServerCommandCall<'_> {
             }
             let mut bytes = Vec::new();
             let reply = &mut Reply::new(&mut bytes, self.resp3());
-            queued.with_args(|args| match queued.command.executor() {
+            queued.with_args(|args| match queued.command.executor {
                 _ if queued.command.flags.contains(Flags::PUBSUB) => {}
                 Executor::Session(SessionCommand::Info)
                     if info::requests_keyspace_section(args) => {}
@@ -209,7 +209,7 @@ impl ServerCommandCall<'_> {
                 }
                 Executor::Acl(which) => self.answer_acl_query(which, args, reply),
                 Executor::Server(which) => self.immediate_answer(which, args, reply),
-                Executor::Container => {
+                Executor::Container(_) => {
                     self.stateless_answer(SessionCommand::Command, args, reply);
                 }
                 Executor::Sweep(sweep) => {

@@ -2,7 +2,7 @@
 //! read permits.
 
 use piccolo_command::plain_read::{FollowerTable, is_plain_read};
-use piccolo_command::{Place, find_internal, resolve};
+use piccolo_command::{Executor, find_internal, resolve};
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
@@ -141,8 +141,8 @@ impl Slots {
         &FastPathCommand { command, ref args, slot, database, .. }: &FastPathCommand<'_>,
         reply: &mut Reply<'_>,
     ) -> bool {
-        let (Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler)) =
-            command.place
+        let (Executor::Slot(handler) | Executor::Split(handler, _) | Executor::Across(handler)) =
+            command.executor
         else {
             return false;
         };

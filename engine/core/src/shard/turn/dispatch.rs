@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use piccolo_command::acl::ignores_type;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Executor, ScriptGivenBy, SessionCommand, Sweep};
+use piccolo_command::{Executor, SessionCommand, Sweep};
 
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::{Admitted, DispatchResult, Invocation};
@@ -34,13 +34,12 @@ pub(super) fn dispatch(
     let Invocation { connection_id, command, ref args, resp_bytes, .. } = *call;
     let mut server = ServerCommandCall { connection_id, server_commands, clients, slots, env };
     let accepted_if = DispatchResult::accepted_if;
-    match command.executor() {
+    match command.executor {
         _ if is_queued && command.is_refused_in_multi() => {
             clients.queue(slots, env, call, Vec::new())
         }
         // These queue themselves, since some are answered when they are queued.
         E::Script(given) => clients.dispatch_script(slots, env, call, given),
-        E::FunctionCall => clients.dispatch_script(slots, env, call, ScriptGivenBy::Text),
         E::ScriptCache(which) => ScriptDispatch { clients, slots, env, call }.script_command(which),
         E::ScriptShow => ScriptDispatch { clients, slots, env, call }.show_script(),
         E::Function(which) => ScriptDispatch { clients, slots, env, call }.function_command(which),
@@ -56,7 +55,9 @@ pub(super) fn dispatch(
             DispatchResult::Accepted
         }
         E::Session(which) => accepted_if(server.answer(which, args, resp_bytes.len())),
-        E::Container => accepted_if(server.answer(SessionCommand::Command, args, resp_bytes.len())),
+        E::Container(_) => {
+            accepted_if(server.answer(SessionCommand::Command, args, resp_bytes.len()))
+        }
         E::Server(which) => accepted_if(server.server(which, args)),
         E::Acl(which) => accepted_if(server.acl(which, args)),
         E::Sentinel(which) => {

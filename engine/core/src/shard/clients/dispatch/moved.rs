@@ -3,7 +3,7 @@
 
 use piccolo_command::script::declared_keys;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Place};
+use piccolo_command::{Command, Executor};
 use piccolo_gossip::State;
 use piccolo_resp::Args;
 use piccolo_schema::ids::Slot;
@@ -39,8 +39,8 @@ pub(crate) fn command_routing_error(
 
 /// The hash slots of the keys that a command names, or that a script declares.
 pub(crate) fn hash_slots(command: &Command, args: &Args<'_>) -> impl Iterator<Item = Slot> {
-    let declared = match command.place {
-        Place::Script(_) => declared_keys(args.get(2), args.len()).unwrap_or_default(),
+    let declared = match command.executor {
+        Executor::Script(_) => declared_keys(args.get(2), args.len()).unwrap_or_default(),
         _ => 0..0,
     };
     command.keys(args).chain(declared).map(|index| slot_of(args.get(index)))

@@ -39,7 +39,7 @@ impl Messaging {
         use MessagingCommand::{Subscribe, Unsubscribe};
         let Invocation { connection_id, command, args, .. } = *call;
         let session = io.connections.session(connection_id)?;
-        match command.executor() {
+        match command.executor {
             Executor::Messaging(Subscribe(_) | Unsubscribe(_))
             | Executor::Session(SessionCommand::Quit) => {}
             Executor::Session(SessionCommand::Reset) => {

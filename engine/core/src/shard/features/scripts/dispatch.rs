@@ -12,7 +12,7 @@ use piccolo_command::script::cache::ScriptSha;
 use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::script::{Caller, Locality, ScriptLimits, ScriptReads, declared_keys};
 use piccolo_command::sweep::check_flush_mode;
-use piccolo_command::{Place, ScriptCommand, ScriptGivenBy};
+use piccolo_command::{Executor, ScriptCommand, ScriptGivenBy};
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
@@ -76,7 +76,7 @@ impl Clients {
         let slot = call.slot.filter(|_| !context.is_full() && !slots.is_turn_budget_exhausted())?;
         let (database, word, texts) = (session.database, call.args.get(1), &slots.scripts.cache);
         let cached = match given {
-            _ if call.command.calls_function() => None,
+            ScriptGivenBy::Function => None,
             ScriptGivenBy::Text => Some(texts.get_by_source(word)?.clone()),
             ScriptGivenBy::Name => Some(texts.get(&ScriptSha::parse(word)?)?.clone()),
         };
@@ -133,7 +133,7 @@ impl ScriptDispatch<'_> {
     fn route(&mut self, given: ScriptGivenBy) -> DispatchResult {
         let word = self.call.args.get(1);
         let taken = match given {
-            _ if self.call.command.calls_function() => self.route_function_call(),
+            ScriptGivenBy::Function => self.route_function_call(),
             ScriptGivenBy::Text => self.cache_script(word).and_then(|()| self.route_as_eval(word)),
             ScriptGivenBy::Name => match self.look_up_script(word) {
                 Poll::Ready(Some(text)) => self.route_as_eval(&text),
@@ -170,7 +170,7 @@ impl ScriptDispatch<'_> {
         let session = self.clients.connections.session(self.call.connection_id);
         let session = session.filter(|it| it.login.user.is_some() && it.transaction.is_none());
         if session.is_none()
-            && matches!(self.call.command.place, Place::Script(ScriptGivenBy::Text))
+            && !matches!(self.call.command.executor, Executor::Script(ScriptGivenBy::Name))
         {
             return self.route_script(text, self.call.resp_bytes);
         }

@@ -6,7 +6,7 @@
 use piccolo_command::script::cache::ScriptSha;
 use piccolo_command::script::{ScriptReads, declared_keys};
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Place, ScriptGivenBy, SessionCommand};
+use piccolo_command::{Command, Executor, ScriptGivenBy, SessionCommand};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::limits::ORDINARY_BYTES_MAX;
@@ -47,16 +47,16 @@ impl Tracking {
         };
         let database = session.database;
         if session.transaction.is_some() {
-            if matches!(command.place, Place::Session(SessionCommand::Exec)) {
+            if matches!(command.executor, Executor::Session(SessionCommand::Exec)) {
                 self.track_transaction(io, client);
             }
             return;
         }
         let cached;
-        let script = match command.place {
-            Place::Script(ScriptGivenBy::Text) => Some(args.get(1)),
+        let script = match command.executor {
+            Executor::Script(ScriptGivenBy::Text | ScriptGivenBy::Function) => Some(args.get(1)),
             // If the source is not cached, it is fetched, and the command is dispatched again.
-            Place::Script(ScriptGivenBy::Name) => {
+            Executor::Script(ScriptGivenBy::Name) => {
                 let name = ScriptSha::parse(args.get(1));
                 cached = name.and_then(|name| io.slots.scripts.cache.get(&name).cloned());
                 cached.as_deref()
@@ -76,7 +76,7 @@ impl Tracking {
         for queued in transaction.commands.iter_mut().filter(|it| it.precomputed_reply.is_empty()) {
             let (database, command) = (queued.database, queued.command);
             let needs_coordinator = queued.with_args(|args| {
-                let script = matches!(command.place, Place::Script(_)).then(|| args.get(1));
+                let script = matches!(command.executor, Executor::Script(_)).then(|| args.get(1));
                 let read = Read { client, database, command, args, script, request_bytes };
                 self.track_command(io, &read)
             });

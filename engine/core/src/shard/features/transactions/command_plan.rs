@@ -5,7 +5,7 @@
 
 use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::cross_slot::{CrossSlotPlan, SetCommand, sorts_across_slots};
-use piccolo_command::{Command, Merge, Place, Sweep};
+use piccolo_command::{Command, Executor, Merge, Sweep};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
@@ -133,9 +133,9 @@ pub(super) fn plan_call(
 impl TaskPlan {
     #[inline]
     pub(crate) fn of(command: &Command) -> Self {
-        match command.place {
-            Place::Sweep(sweep) => Self::Sweep(sweep),
-            Place::Split(_, merge) => Self::Split(merge),
+        match command.executor {
+            Executor::Sweep(sweep) => Self::Sweep(sweep),
+            Executor::Split(_, merge) => Self::Split(merge),
             _ => match CrossSlotStrategy::of(command) {
                 Some(CrossSlotStrategy::Gathered) => Self::Gather,
                 Some(CrossSlotStrategy::KeyByKey) => Self::KeyByKey,
@@ -167,7 +167,8 @@ fn needs_coordinator(
     if listener_kind == ListenerKind::Cluster {
         return command.keys(args).next().is_some();
     }
-    let has_keys = matches!(command.place, Place::Slot(_) | Place::Split(..) | Place::Across(_));
+    let has_keys =
+        matches!(command.executor, Executor::Slot(_) | Executor::Split(..) | Executor::Across(_));
     // Both ports must agree on gathering, because `plan_call` does not know the port.
     let combines_in_one_hash_slot =
         || matches!(TaskPlan::of(command), TaskPlan::Gather) && !differ(hash_slots(command, args));

@@ -3,7 +3,7 @@
 use piccolo_command::pubsub::MessagingCommand;
 use piccolo_command::script::forwarded_keys;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Place};
+use piccolo_command::{Command, Executor};
 use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_schema::database::Database;
@@ -117,7 +117,7 @@ pub(super) fn qualifies<'a>(
 }
 
 pub(super) fn is_simple(locator: &Locator, queued: &QueuedCommand) -> bool {
-    matches!(queued.command.place, Place::Slot(_) | Place::Split(..))
+    matches!(queued.command.executor, Executor::Slot(_) | Executor::Split(..))
         && only_slot(locator, queued).is_some()
 }
 
@@ -127,11 +127,11 @@ pub(super) fn can_be_submitted<'a>(
     mut commands: impl Iterator<Item = &'a QueuedCommand> + Clone,
     watched: &[WatchedKey],
 ) -> bool {
-    use Place::{Across, Script, Slot, Split};
+    use Executor::{Across, Script, Slot, Split};
     let Some(database) = commands.clone().next().map(|first| first.database) else { return false };
     watched.iter().all(|key| key.database == database)
         && commands.all(|queued| {
-            (matches!(queued.command.place, Slot(_) | Split(..) | Across(_) | Script(_))
+            (matches!(queued.command.executor, Slot(_) | Split(..) | Across(_) | Script(_))
                 || is_publish(queued.command))
                 && queued.database == database
                 && !queued.command.flags.contains(Flags::SWAPS_DATABASES)
@@ -180,8 +180,8 @@ fn slots_of_keys(
     args: &Args<'_>,
 ) -> Vec<Slot> {
     let slot = |at| locator.slot(database, args.get(at));
-    match command.place {
-        Place::Script(_) => forwarded_keys(args).unwrap_or_default().map(slot).collect(),
+    match command.executor {
+        Executor::Script(_) => forwarded_keys(args).unwrap_or_default().map(slot).collect(),
         _ => command.keys(args).map(slot).collect(),
     }
 }

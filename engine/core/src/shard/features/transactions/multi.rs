@@ -1,6 +1,6 @@
 //! Queues commands between MULTI and EXEC.
 
-use piccolo_command::{Place, SessionCommand};
+use piccolo_command::{Executor, SessionCommand};
 
 use super::queue::{QueuedCommand, TRANSACTION_BYTES_MAX};
 use crate::shard::clients::Clients;
@@ -40,7 +40,7 @@ impl Clients {
         if let Some(queued) =
             session.transaction.as_mut().filter(|queued| !queued.has_queueing_error)
         {
-            if matches!(command.place, Place::Session(SessionCommand::Select)) {
+            if matches!(command.executor, Executor::Session(SessionCommand::Select)) {
                 queued.selected_database =
                     selectable_database(context, session.listener_kind, args.get(1))
                         .ok()

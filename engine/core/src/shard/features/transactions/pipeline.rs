@@ -3,7 +3,7 @@
 //! them are answered, as it would for each alone.
 
 use piccolo_command::script::declared_keys;
-use piccolo_command::{Command, Place, SessionCommand};
+use piccolo_command::{Command, Executor, SessionCommand};
 use piccolo_schema::ids::Slot;
 
 use super::coordinator::pipelined;
@@ -56,10 +56,10 @@ impl PipelineBatch {
     /// waits by itself.
     #[inline(never)]
     pub(crate) fn admits(&self, call: &Invocation<'_>, is_queued: bool) -> bool {
-        match call.command.place {
-            Place::Session(SessionCommand::Multi | SessionCommand::Exec) => true,
-            Place::Slot(_) | Place::Split(..) => is_queued,
-            Place::Script(_) => {
+        match call.command.executor {
+            Executor::Session(SessionCommand::Multi | SessionCommand::Exec) => true,
+            Executor::Slot(_) | Executor::Split(..) => is_queued,
+            Executor::Script(_) => {
                 // A script without declared keys starts when it is dispatched.
                 let keys = declared_keys(call.args.get(2), call.args.len());
                 !is_queued
@@ -121,7 +121,7 @@ pub(super) fn can_add(
     bytes: usize,
 ) -> bool {
     let may_join = |next: &Command| {
-        matches!(next.place, Place::Script(_) | Place::Session(SessionCommand::Multi))
+        matches!(next.executor, Executor::Script(_) | Executor::Session(SessionCommand::Multi))
     };
     let has_successor = || {
         with_args(call.following_input, |next| piccolo_command::resolve(next).is_ok_and(may_join))

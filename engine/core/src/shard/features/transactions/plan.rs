@@ -3,7 +3,7 @@
 //! An EXEC that [joins its pipeline](joins_pipeline) gets a [`PipelinePlan`], and any other an
 //! [`ExecPlan`]. If that is `Coordinator`, each attempt gets an [`AttemptPlan`].
 
-use piccolo_command::Place;
+use piccolo_command::Executor;
 use piccolo_command::script::{Locality, ScriptingState};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::key_slot::slot_of;
@@ -95,9 +95,9 @@ pub(crate) fn joins_pipeline(
 fn can_join_at_leader(commands: &[QueuedCommand]) -> bool {
     let with_keys = commands.iter().filter(|queued| !is_publish(queued));
     can_be_submitted(commands.iter(), &[])
-        && with_keys
-            .clone()
-            .all(|queued| matches!(queued.command.place, Place::Slot(_) | Place::Split(..)))
+        && with_keys.clone().all(|queued| {
+            matches!(queued.command.executor, Executor::Slot(_) | Executor::Split(..))
+        })
         && (with_keys.clone().any(|queued| queued.slot.is_none())
             || differ(with_keys.filter_map(|queued| queued.slot)))
 }
@@ -215,13 +215,17 @@ fn exec_needs_coordinator(
     };
     let mut with_keys = queue.iter().filter(|queued| {
         queued.precomputed_reply.is_empty()
-            && !matches!(
-                queued.command.place,
-                Place::Session(_) | Place::Container(_) | Place::Texts(_)
+            && matches!(
+                queued.command.executor,
+                Executor::Slot(_)
+                    | Executor::Split(..)
+                    | Executor::Across(_)
+                    | Executor::Sweep(_)
+                    | Executor::Script(_)
             )
     });
-    let always_needs_coordinator = |queued: &QueuedCommand| match queued.command.place {
-        Place::Script(_) => only_slot(locator, queued).is_none() || may_leave_slot(queued),
+    let always_needs_coordinator = |queued: &QueuedCommand| match queued.command.executor {
+        Executor::Script(_) => only_slot(locator, queued).is_none() || may_leave_slot(queued),
         _ => queued.command.is_atomic_across_slots() && only_slot(locator, queued).is_none(),
     };
     if with_keys.clone().any(always_needs_coordinator) {
@@ -235,8 +239,9 @@ fn exec_needs_coordinator(
 /// Whether the cluster port refuses a transaction. A coordinator would let its scripts and sweeps
 /// reach the keys of all nodes.
 pub(crate) fn is_cross_slot(queue: &[QueuedCommand], watched: &[WatchedKey]) -> bool {
-    let can_reach_any_key =
-        |queued: &QueuedCommand| matches!(queued.command.place, Place::Script(_) | Place::Sweep(_));
+    let can_reach_any_key = |queued: &QueuedCommand| {
+        matches!(queued.command.executor, Executor::Script(_) | Executor::Sweep(_))
+    };
     let is_unconfined = queue.iter().any(can_reach_any_key) && spans_slots(queue, watched);
     differ(queue.iter().filter_map(hash_slot)) || is_unconfined
 }
@@ -251,7 +256,10 @@ fn spans_slots(queue: &[QueuedCommand], watched: &[WatchedKey]) -> bool {
 
 /// The hash slot that cluster clients compute for a command, if it is to run on keys.
 fn hash_slot(queued: &QueuedCommand) -> Option<Slot> {
-    if !matches!(queued.command.place, Place::Slot(_) | Place::Split(..) | Place::Across(_)) {
+    if !matches!(
+        queued.command.executor,
+        Executor::Slot(_) | Executor::Split(..) | Executor::Across(_)
+    ) {
         queued.slot?;
     }
     queued.with_args(|args| hash_slots(queued.command, args).next())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use piccolo_command::{Command, Place};
+use piccolo_command::{Command, Executor};
 use piccolo_resp::{Args, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
@@ -44,7 +44,7 @@ impl QueuedCommand {
     }
 
     pub(crate) fn is_script(&self) -> bool {
-        matches!(self.command.place, Place::Script(_))
+        matches!(self.command.executor, Executor::Script(_))
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use piccolo_command::acl::{DEFAULT_USER, User};
 use piccolo_command::run::execabort_error;
 use piccolo_command::script::Caller;
-use piccolo_command::{Command, Place};
+use piccolo_command::{Command, Executor};
 use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 
@@ -139,7 +139,7 @@ impl Check<'_> {
     /// Returns `encoded` as it would be sent under the new permissions, or the error.
     pub(crate) fn command(&self, command: &Command, encoded: &[u8]) -> Result<Vec<u8>, String> {
         Path::CommandCheckedAgain.count();
-        if !matches!(command.place, Place::Script(_)) {
+        if !matches!(command.executor, Executor::Script(_)) {
             let option = parse(encoded, |args| self.required_option(command, args))?;
             let Some(option) = option else { return Ok(encoded.to_vec()) };
             return Ok(parse(encoded, |args| {

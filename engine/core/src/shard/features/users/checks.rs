@@ -6,7 +6,7 @@ use piccolo_command::acl::{Denial, User};
 use piccolo_command::run::execabort_error;
 use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::spec::{Flags, Group};
-use piccolo_command::{Command, Place, SessionCommand, glob, secrets};
+use piccolo_command::{Command, Executor, SessionCommand, glob, secrets};
 use piccolo_resp::{Args, Span};
 use piccolo_schema::time::Moment;
 
@@ -67,7 +67,7 @@ pub(crate) fn check_command(
             command.name
         )));
     }
-    let is_exec = matches!(command.place, Place::Session(SessionCommand::Exec));
+    let is_exec = matches!(command.executor, Executor::Session(SessionCommand::Exec));
     let text = if !context.users.is_confirmed && needs_lease(context, session, call) {
         match hold_for_lease(context, session, !call.following_input.is_empty()) {
             Hold::Waiting => return Err(Obstacle::MustWait),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use piccolo_command::Place;
+use piccolo_command::Executor;
 use piccolo_command::cross_slot::{Copies, CrossSlotPlan};
 use piccolo_command::spec::{Flags, Group};
 use piccolo_schema::database::Database;
@@ -157,7 +157,8 @@ fn can_run_on_copies(queued: &QueuedCommand, database: Database) -> bool {
         && !command.name.contains('|')
         && !command.flags.contains(Flags::MOVABLEKEYS)
         && matches!(command.group.layout(), Group::Generic | Group::String | Group::Bitmap)
-        && (matches!(command.place, Place::Slot(_) | Place::Split(..)) || stays_in_database())
+        && (matches!(command.executor, Executor::Slot(_) | Executor::Split(..))
+            || stays_in_database())
 }
 
 fn keys_of(queued: &QueuedCommand) -> Vec<Vec<u8>> {

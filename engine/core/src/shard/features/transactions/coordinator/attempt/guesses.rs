@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use piccolo_command::cross_slot::Copies;
 use piccolo_command::script::forwarded_keys;
-use piccolo_command::{Merge, Place};
+use piccolo_command::{Executor, Merge};
 use piccolo_resp::{Args, Reply};
 use piccolo_store::KeyHasher;
 
@@ -118,7 +118,8 @@ fn reply_for_absent_key(context: &Context, Call { body, options }: &Call) -> Vec
                 .run(command, args, reply);
         }
         Ok(command)
-            if command.name == "set" || matches!(command.place, Place::Split(_, Merge::Ok)) =>
+            if command.name == "set"
+                || matches!(command.executor, Executor::Split(_, Merge::Ok)) =>
         {
             reply.ok();
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use piccolo_command::Place;
+use piccolo_command::Executor;
 use piccolo_command::script::gauges::ScriptOrigin;
 use piccolo_command::script::repetition::Certainty;
 use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
@@ -139,7 +139,7 @@ impl Call<'_> {
         let ScriptCall { command, database, resp3, ignores_memory, .. } = call;
         let args = call.args.args();
         run.call_count += 1;
-        run.sweep_count += usize::from(matches!(command.place, Place::Sweep(_)));
+        run.sweep_count += usize::from(matches!(command.executor, Executor::Sweep(_)));
         if let Some(reply) = attempt.repeat_final_call(Entry::Call(&call)).await? {
             return Ok(reply);
         }
@@ -162,8 +162,8 @@ impl Call<'_> {
 
         let options = RunOptions::for_script(resp3, ignores_memory);
         let mut inner = Call { coordinator, attempt, command, args, database, options };
-        let reply = match command.place {
-            Place::Sweep(sweep) => inner.sweep(sweep, run.sweep_count).await?,
+        let reply = match command.executor {
+            Executor::Sweep(sweep) => inner.sweep(sweep, run.sweep_count).await?,
             _ => inner.run().await?,
         };
         if guesses {
