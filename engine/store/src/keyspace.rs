@@ -355,12 +355,12 @@ impl<'a> Keyspace<'a> {
         self.record_change(key.hash, &Record::Put(entry));
     }
 
-    /// Counts a use of the entry, if the real policy is LRU or LFU. Not inlined, to keep it out of
+    /// Counts a use of the entry, if the real policy needs it. Not inlined, to keep it out of
     /// the fast path of nodes that do not evict.
     #[inline(never)]
     fn count_use(&mut self, key: Key<'_>) {
-        let is_ignored = self.settings.ignores_reads && self.lookups.is_some();
-        if self.policy().counts_uses() && !is_ignored {
+        let (policy, is_read) = (self.policy(), self.lookups.is_some());
+        if policy.counts_uses() && (!is_read || policy.counts_reads()) {
             self.tables.selected.count_use(key.hash, key.bytes);
         }
     }

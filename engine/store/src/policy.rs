@@ -24,10 +24,14 @@ pub enum Policy {
     VolatileLru,
     /// `volatile-lfu`: the same as [`Self::VolatileLru`].
     VolatileLfu,
+    /// `allkeys-lrm`: like [`Self::AllLru`], but only writes count as uses.
+    AllLrm,
+    /// `volatile-lrm`: like [`Self::AllLrm`], among entries with a TTL.
+    VolatileLrm,
 }
 
 impl Policy {
-    /// All policies, in the order in which Redis lists them.
+    /// The policies of every node, in the order in which Redis lists them.
     pub const ALL: [Self; 8] = [
         Self::VolatileLru,
         Self::VolatileLfu,
@@ -39,15 +43,20 @@ impl Policy {
         Self::Refuse,
     ];
 
+    /// The further policies of `piccolo redis-server`.
+    pub const LRM: [Self; 2] = [Self::AllLrm, Self::VolatileLrm];
+
     /// Its name in Redis.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Refuse => "noeviction",
             Self::AllLru => "allkeys-lru",
             Self::AllLfu => "allkeys-lfu",
+            Self::AllLrm => "allkeys-lrm",
             Self::AllRandom => "allkeys-random",
             Self::VolatileLru => "volatile-lru",
             Self::VolatileLfu => "volatile-lfu",
+            Self::VolatileLrm => "volatile-lrm",
             Self::VolatileRandom => "volatile-random",
             Self::VolatileTtl => "volatile-ttl",
         }
@@ -59,9 +68,15 @@ impl Policy {
         !matches!(self, Self::Refuse)
     }
 
-    /// Whether the policy depends on use counts: LRU or LFU.
+    /// Whether the policy depends on use counts: LRU, LFU or LRM.
     #[inline]
     pub const fn counts_uses(self) -> bool {
+        !matches!(self, Self::Refuse | Self::AllRandom | Self::VolatileRandom | Self::VolatileTtl)
+    }
+
+    /// Whether a read counts as a use.
+    #[inline]
+    pub const fn counts_reads(self) -> bool {
         matches!(self, Self::AllLru | Self::AllLfu | Self::VolatileLru | Self::VolatileLfu)
     }
 
@@ -69,8 +84,8 @@ impl Policy {
     #[must_use]
     pub const fn ignoring_uses(self) -> Self {
         match self {
-            Self::AllLru | Self::AllLfu => Self::AllRandom,
-            Self::VolatileLru | Self::VolatileLfu => Self::VolatileRandom,
+            Self::AllLru | Self::AllLfu | Self::AllLrm => Self::AllRandom,
+            Self::VolatileLru | Self::VolatileLfu | Self::VolatileLrm => Self::VolatileRandom,
             other => other,
         }
     }
@@ -85,7 +100,11 @@ impl Policy {
     pub const fn is_volatile(self) -> bool {
         matches!(
             self,
-            Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl
+            Self::VolatileLru
+                | Self::VolatileLfu
+                | Self::VolatileLrm
+                | Self::VolatileRandom
+                | Self::VolatileTtl
         )
     }
 }

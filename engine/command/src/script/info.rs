@@ -67,7 +67,7 @@ fn memory(run: &ScriptRun<'_, '_>) -> Option<String> {
         (published + keyspace.slot_bytes() as u64).saturating_sub(before as u64)
     });
     let policy = if keyspace.database().is_cache() {
-        keyspace.settings().policy_name()
+        keyspace.settings().policy.name()
     } else {
         Policy::Refuse.name()
     };

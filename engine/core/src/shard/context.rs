@@ -207,8 +207,6 @@ impl Context {
             locator: self.locator.clone(),
             size_limits: self.command_settings.size_limits.clone(),
             policy: self.memory.policy,
-            ignores_reads: self.settings.is_lrm
-                && matches!(self.memory.policy, Policy::AllLru | Policy::VolatileLru),
             is_read_only: self.read_only.is_on || self.node_state().rdb.refuses_writes(),
             lacking_features: self.members.lacking(SUPPORTED),
             bloom_defaults: self.settings.bloom_defaults,

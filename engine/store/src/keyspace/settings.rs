@@ -21,7 +21,6 @@ pub(super) static DEFAULTS: CommandSettings = CommandSettings {
         temporary_bytes_max: AtomicUsize::new(0),
     },
     policy: Policy::Refuse,
-    ignores_reads: false,
     is_read_only: false,
     lacking_features: 0,
     bloom_defaults: BloomDefaults::STANDARD,
@@ -40,8 +39,6 @@ pub struct CommandSettings {
     pub size_limits: SizeLimitsCell,
     /// The eviction policy.
     pub policy: Policy,
-    /// Only writes count as uses, which turns LRU into LRM.
-    pub ignores_reads: bool,
     /// The setting `read-only` is on.
     pub is_read_only: bool,
     /// The feature bits that some member lacks.
@@ -65,15 +62,6 @@ impl Default for CommandSettings {
 }
 
 impl CommandSettings {
-    /// Redis' name of the eviction policy.
-    pub fn policy_name(&self) -> &'static str {
-        match self.policy {
-            Policy::AllLru if self.ignores_reads => "allkeys-lrm",
-            Policy::VolatileLru if self.ignores_reads => "volatile-lrm",
-            other => other.name(),
-        }
-    }
-
     /// As [`Keyspace::new`], with these settings.
     #[inline]
     pub fn open<'a>(

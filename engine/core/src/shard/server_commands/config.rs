@@ -277,8 +277,11 @@ fn settings(
             }
             continue;
         }
-        if is_redis_server(context) {
-            settings.extend(Setting::of_directive(name.as_bytes(), args.get(index + 1)));
+        if is_redis_server(context)
+            && let Some(setting) = Setting::of_directive(name.as_bytes(), args.get(index + 1))
+        {
+            settings.push(setting);
+            continue;
         }
         let storable = config_row(&name).and_then(Row::stored_name);
         let completed = storable::completed_value(&name, &String::from_utf8_lossy(value), &current);

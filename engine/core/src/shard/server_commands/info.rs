@@ -321,7 +321,7 @@ fn write_memory_section(&InfoInput { context, session, .. }: &InfoInput<'_>, tex
     field(text, "number_of_cached_scripts", context.own_shared_counters().scripts.cached_scripts());
     // Job queues check the policy, and warn if their keys may be evicted.
     let policy = if session.database.is_cache() {
-        context.command_settings.policy_name()
+        context.command_settings.policy.name()
     } else {
         Policy::Refuse.name()
     };

@@ -144,7 +144,7 @@ fn look_up_for_fast_get<'a>(
     let slot = context.locator.database_slot(database).unwrap_or(slot);
     let slot_index = match slots.slot_index_if_fast_path(context, slot, database, false) {
         Some(slot_index) => {
-            if context.memory.policy.counts_uses() && !context.command_settings.ignores_reads {
+            if context.memory.policy.counts_reads() {
                 let tables = &mut slots.local_slots[slot_index].table;
                 tables.modify_without_totals(database, |table| table.count_use(hash, key));
             }

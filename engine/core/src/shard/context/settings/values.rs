@@ -23,7 +23,6 @@ use super::{
     Acks, Atomicity, DEFAULT_SENTINEL_NAME, LeaderPlacement, ListenerSettings, PipelineOrder,
     ProtectedMode,
 };
-use crate::directives::substitute;
 use crate::shard::protocol::announcement::Endpoints;
 
 macro_rules! shard_settings {
@@ -48,8 +47,6 @@ macro_rules! shard_settings {
             pub(crate) is_append_only: bool,
             /// `appendfsync`, which is the fsync policy while `appendonly` is on.
             append_fsync: SyncPolicy,
-            /// `maxmemory-policy` names LRM, for which the policy is LRU.
-            pub(crate) is_lrm: bool,
             /// Set if the node was started as `redis-server`.
             pub(crate) redis: Option<RedisSettings>,
             /// Which keyspace notifications are published (`notify-keyspace-events`).
@@ -77,7 +74,6 @@ macro_rules! shard_settings {
                     disk: None,
                     is_append_only: false,
                     append_fsync: SyncPolicy::default(),
-                    is_lrm: false,
                     redis: None,
                     event_classes: EventClasses::default(),
                     sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
@@ -99,7 +95,6 @@ macro_rules! shard_settings {
                     $($($(Setting::$Variant(value) => self.$field.clone_from(value),)?)?)*
                     Setting::AppendOnly(is_on) => self.set_append(*is_on, self.append_fsync),
                     Setting::AppendFsync(policy) => self.set_append(self.is_append_only, *policy),
-                    Setting::Lrm(is_on) => self.is_lrm = *is_on,
                     _ => debug_assert!(false, "the row of {setting:?} declares no field"),
                 }
             }
@@ -117,8 +112,6 @@ macro_rules! shard_settings {
             EventClasses(EventClasses),
             AppendOnly(bool),
             AppendFsync(SyncPolicy),
-            /// Accompanies each policy of `piccolo redis-server`.
-            Lrm(bool),
         }
 
         impl Setting {
@@ -140,8 +133,7 @@ macro_rules! shard_settings {
                     $($(Self::$Variant(value) => Some(($name, value)),)?)*
                     Self::ValueBytesMax(bytes) => Some(("value-bytes-max", bytes)),
                     Self::EventClasses(classes) => Some((EVENTS, classes)),
-                    Self::Password(_) | Self::AppendOnly(_) => None,
-                    Self::AppendFsync(_) | Self::Lrm(_) => None,
+                    Self::Password(_) | Self::AppendOnly(_) | Self::AppendFsync(_) => None,
                 }
             }
         }
@@ -156,7 +148,11 @@ impl Setting {
         match name {
             b"appendonly" => Some(Self::AppendOnly(value.eq_ignore_ascii_case(b"yes"))),
             b"appendfsync" => str::from_utf8(value).ok()?.parse().ok().map(Self::AppendFsync),
-            b"maxmemory-policy" => Some(Self::Lrm(substitute("maxmemory-policy", value).is_some())),
+            b"maxmemory-policy" => {
+                let is_named =
+                    |policy: &Policy| value.eq_ignore_ascii_case(policy.name().as_bytes());
+                Policy::LRM.into_iter().find(is_named).map(Self::Policy)
+            }
             _ => None,
         }
     }

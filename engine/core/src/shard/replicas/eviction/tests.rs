@@ -71,8 +71,7 @@ fn keys_that_are_read_are_not_evicted() {
 
 #[test]
 fn under_lrm_only_writes_keep_a_key() {
-    let (mut shard, client) = shard(Policy::AllLru);
-    configure(&mut shard, &Setting::Lrm(true));
+    let (mut shard, client) = shard(Policy::AllLrm);
     let mut run = |line: &str| {
         send_command(&mut shard, client, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
     };

@@ -40,7 +40,7 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> BTreeMap<St
             // The node's own values of these mean something else, or have another format.
             ("appendfsync" | "appendonly" | "bind" | "dir" | "save", _) | (_, None) => text(given),
             ("loglevel", Some(level)) => text(redis_log_level(level, given)),
-            ("maxmemory-policy", _) => text(context.command_settings.policy_name()),
+            ("maxmemory-policy", _) => text(context.command_settings.policy.name()),
             (_, Some(own)) => own.clone(),
         };
         all.extend(directive.names().map(|name| (name.to_owned(), value.clone())));
