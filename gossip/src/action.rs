@@ -11,7 +11,6 @@ use crate::protocol::versions::describe_refusal;
 
 /// Work for the caller, to be done in the order returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(clippy::large_enum_variant, reason = "most are heartbeats: boxing would slow them")]
 pub enum Action {
     /// Send a datagram. It may be lost: gossip retransmits where that matters.
     Send {
@@ -29,7 +28,6 @@ pub enum Action {
 
 /// A notification for the node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(clippy::large_enum_variant, reason = "as for `Action`")]
 pub enum Event {
     /// This node is in a cluster now. Happens once.
     Entered {

@@ -55,8 +55,8 @@ use crate::protocol::clock::ClockReading;
 use crate::protocol::credentials::Credentials;
 use crate::protocol::leave::LeaveMessage;
 use crate::protocol::message::{Body, Message};
-use crate::protocol::node_report::NodeReport;
 use crate::protocol::reject::Reject;
+use crate::protocol::report::Report;
 use crate::protocol::versions;
 use crate::protocol::wire::encode_fitting;
 use crate::retransmit_queue::RetransmitQueue;
@@ -193,13 +193,13 @@ pub struct Gossip {
     /// See [`Self::force_long_heartbeats`].
     long_heartbeats_to: Option<SocketAddr>,
     /// This node's status, sent with heartbeats.
-    own_status_report: NodeReport,
+    own_status_report: Report,
     /// The sender and the report of the latest heartbeat request, if it had a report.
-    last_request_report: Option<(NodeId, NodeReport)>,
+    last_request_report: Option<(NodeId, Report)>,
     /// The sender of the latest request for another member's report, and that member.
     last_report_request: Option<(NodeId, NodeId)>,
     /// The member and the report in the latest answer to such a request.
-    last_relayed_report: Option<(NodeId, Box<NodeReport>)>,
+    last_relayed_report: Option<(NodeId, Box<Report>)>,
     /// The latest leave request or answer, and its sender.
     last_leave_message: Option<(NodeId, LeaveMessage)>,
     /// The sender and the clock reading of the latest heartbeat reply, if it had a reading.
@@ -278,7 +278,7 @@ impl Gossip {
             outbox: VecDeque::new(),
             stats: Stats::default(),
             long_heartbeats_to: None,
-            own_status_report: NodeReport::default(),
+            own_status_report: Report::default(),
             last_request_report: None,
             last_report_request: None,
             last_relayed_report: None,

@@ -42,7 +42,6 @@ pub use protocol::home::HomeReport;
 pub use protocol::hot_slots::{HotSlotReport, SlotList};
 pub use protocol::leave::{LeaveAction, LeaveAnswer, LeaveMessage, LeaveRequest, LeaveResult};
 pub use protocol::message::{HeartbeatMessage, HeartbeatQuery, HeartbeatReply};
-pub use protocol::node_report::NodeReport;
 pub use protocol::reject::{Malformed, Reject};
 pub use protocol::report::{Load, Report, ShortIds};
 pub use protocol::worker::WorkerName;

@@ -9,7 +9,6 @@ pub(crate) mod home;
 pub(crate) mod hot_slots;
 pub(crate) mod leave;
 pub(crate) mod message;
-pub(crate) mod node_report;
 pub(crate) mod reject;
 pub(crate) mod report;
 pub(crate) mod versions;

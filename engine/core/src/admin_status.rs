@@ -10,7 +10,7 @@ use piccolo_admin_api::status::{
     BootstrapStatus, DiskState, LinkDown, MemberState, MemberStatus, MovesHealth, NodeHealth,
     RangeStatus, ReactorCounts, ShardStatus, SlotRangeStatus, Status, WholeDatabase,
 };
-use piccolo_gossip::{Member, NodeReport, Report, State};
+use piccolo_gossip::{Member, Report, State};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::Route;
@@ -92,7 +92,7 @@ pub fn node_report(
     elsewhere: bool,
     progress: &mut Progress,
     now: Moment,
-) -> NodeReport {
+) -> Report {
     let shards = ShardReports::read(shared);
     let sum = |of: fn(&SharedCounters) -> &Gauge| {
         shared.iter().map(|shared| of(shared).get()).sum::<u64>()
@@ -112,7 +112,7 @@ pub fn node_report(
     }
     let behind: BTreeSet<NodeId> =
         shards.iter().flat_map(|it| &it.followers_behind).copied().collect();
-    let mut report = NodeReport::from(Report {
+    Report {
         behind: behind.into_iter().collect(),
         under_replicated: shards.sum(|it| it.census.under_replicated_slots) as u16,
         databases,
@@ -131,20 +131,19 @@ pub fn node_report(
         memory_max: shards.memory_bytes_max(),
         evicts: shards.iter().any(|it| it.evicts),
         disk_trouble: shards.disk_fault_code() as u8,
+        read_only: shards.sum(|it| it.census.read_only_slots) as u16,
+        unreadable: shards.sum(|it| it.service.unreadable_here) as u16,
+        lacking_disks: shards.sum(|it| it.service.lacking_disks) as u16,
+        is_out_of_memory: shards.iter().any(|it| it.is_out_of_memory),
+        held_slots: shards.sum(|it| it.replicas) as u16,
+        held_keys: shards.sum(|it| it.held_keys),
+        missing_replicas: work.replicas as u32,
+        missing_kibibytes: work.bytes.div_ceil(1024).try_into().unwrap_or(u32::MAX),
+        shared_slot: shared_slot_size(shared),
+        refused_slots: shards.sum(|it| it.refused_slots) as u16,
+        refused_bytes: shards.sum(|it| it.refused_bytes),
         ..Report::default()
-    });
-    report.read_only = shards.sum(|it| it.census.read_only_slots) as u16;
-    report.unreadable = shards.sum(|it| it.service.unreadable_here) as u16;
-    report.lacking_disks = shards.sum(|it| it.service.lacking_disks) as u16;
-    report.is_out_of_memory = shards.iter().any(|it| it.is_out_of_memory);
-    report.held_slots = shards.sum(|it| it.replicas) as u16;
-    report.held_keys = shards.sum(|it| it.held_keys);
-    report.missing_replicas = work.replicas as u32;
-    report.missing_kibibytes = work.bytes.div_ceil(1024).try_into().unwrap_or(u32::MAX);
-    report.shared_slot = shared_slot_size(shared);
-    report.refused_slots = shards.sum(|it| it.refused_slots) as u16;
-    report.refused_bytes = shards.sum(|it| it.refused_bytes);
-    report
+    }
 }
 
 /// The keys and bytes that these shards lead of the single-slot databases below 16.
@@ -160,7 +159,7 @@ fn shared_slot_size(shared: &[SharedCounters]) -> (u64, u64) {
 pub fn shared_slot(node: &Node) -> Option<SharedSlot> {
     let locator = node.locator()?;
     let slot = locator.database_slot(locator.single_slot_databases().databases().next()?)?;
-    let reports: BTreeMap<NodeId, &NodeReport> = node.node_reports().collect();
+    let reports: BTreeMap<NodeId, &Report> = node.reports().collect();
     let live = node.members().filter(|it| it.state.is_live() && !node.is_unreachable(it.id));
     let mut sizes = live.filter_map(|it| Some((it, reports.get(&it.id)?.shared_slot)));
     let (leader, (keys, bytes)) = sizes.find(|(_, (keys, _))| *keys > 0)?;
@@ -182,7 +181,7 @@ pub fn largest_slot(shared: &[SharedCounters]) -> Option<(Slot, u64)> {
 /// Converts a member's report for the admin API, omitting single-slot databases without keys.
 fn node_health(
     member: &Member,
-    report: &NodeReport,
+    report: &Report,
     free_bytes: impl Fn(Database) -> Option<u64>,
 ) -> NodeHealth {
     let led = Database::whole().zip(report.databases).filter(|(_, (keys, _))| *keys > 0);
@@ -221,8 +220,8 @@ fn node_health(
 
 /// The health of each live member that has reported, and of each member that replays its WAL.
 fn collect_node_health(node: &Node) -> Vec<NodeHealth> {
-    let reports: BTreeMap<NodeId, &NodeReport> = node.node_reports().collect();
-    let replay = NodeReport::from(Report { loading: true, ..Report::default() });
+    let reports: BTreeMap<NodeId, &Report> = node.reports().collect();
+    let replay = Report { loading: true, ..Report::default() };
     let free_bytes = |database: Database| {
         let owners = node.target().placement.owners(node.locator()?.database_slot(database)?);
         owners.iter().filter_map(|owner| reports.get(owner)?.free_bytes()).min()

@@ -26,7 +26,6 @@ use piccolo_schema::time::Moment;
 
 use atomic_lease::AtomicLease;
 pub(crate) use heartbeats::{Heartbeat, Heartbeats};
-pub(crate) use peer::HeartbeatContent;
 pub(crate) use retries::RetryHistory;
 pub(crate) use timing::{SMALL_CLUSTER_PEERS_MAX, Timing, is_large_cluster};
 

@@ -486,11 +486,7 @@ impl Node {
                     let answer = Some(HeartbeatReply { sent: question.sent, epoch });
                     let is_long = self.state.heartbeats.granted_timing(from) == Timing::Long;
                     let clock = self.clock.reading_for(from, is_long || !question.asks, now);
-                    let question = self
-                        .state
-                        .heartbeats
-                        .piggyback_request(from, now)
-                        .map(|it| self.heartbeat_request(it));
+                    let question = self.state.heartbeats.piggyback_request(from, now);
                     let beat = HeartbeatMessage { question, answer };
                     self.state.gossip.send_heartbeat_reply(address, from, beat, clock, is_long);
                 }

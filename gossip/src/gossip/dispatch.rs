@@ -283,7 +283,7 @@ impl Gossip {
             Body::LongHeartbeat { sent, requests_lease, ref report } => {
                 self.last_request_report = Some((id, **report));
                 let question =
-                    Some(HeartbeatQuery { sent, asks: requests_lease, report: Some(report.base) });
+                    Some(HeartbeatQuery { sent, asks: requests_lease, has_report: true });
                 self.handle_heartbeat((from, id), HeartbeatMessage { question, answer: None });
             }
             Body::LongHeartbeatReply { sent, epoch, clock, is_grant_long } => {

@@ -14,7 +14,6 @@ use super::Gossip;
 use crate::action::Event;
 use crate::protocol::clock::ClockReading;
 use crate::protocol::message::{Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Message};
-use crate::protocol::node_report::NodeReport;
 use crate::protocol::reject::Reject;
 use crate::protocol::report::Report;
 
@@ -42,11 +41,8 @@ impl Gossip {
         let reads_short = self.table.with_id(id).is_some() && self.long_heartbeats_to != Some(to);
         if reads_short && beat.question.is_none_or(|question| question.asks) {
             let pair_tag = sender_receiver_cluster_tag(self.id, id, self.cluster);
-            let report = beat.question.and_then(|question| question.report).map(|base| {
-                let mut report = Box::new(self.own_status_report);
-                report.base = base;
-                report
-            });
+            let has_report = beat.question.is_some_and(|question| question.has_report);
+            let report = has_report.then(|| Box::new(self.own_status_report));
             let beat = Box::new(beat);
             let body = Body::ShortHeartbeat { pair_tag, beat, clock, report, is_grant_long };
             self.send(to, id, body, Vec::new());
@@ -82,24 +78,18 @@ impl Gossip {
         self.last_long_grant == Some(by)
     }
 
-    /// Sets this node's status, which every long-form heartbeat request carries.
-    pub fn set_report(&mut self, report: Report) {
-        self.set_node_report(&report.into());
-    }
-
-    /// As [`Self::set_report`]. The added fields accompany every report that is sent.
-    pub fn set_node_report(&mut self, report: &NodeReport) {
+    /// Sets this node's status, which heartbeat requests carry.
+    pub fn set_report(&mut self, report: &Report) {
         self.own_status_report = *report;
     }
 
-    /// Takes the complete report that came with an [`Event::Heartbeat`] from this member. Call it
+    /// Takes the report that came with an [`Event::Heartbeat`] from this member. Call it
     /// before the next [`Self::receive`].
-    pub fn take_request_report(&mut self, from: NodeId) -> Option<NodeReport> {
+    pub fn take_request_report(&mut self, from: NodeId) -> Option<Report> {
         self.last_request_report.take_if(|(sender, _)| *sender == from).map(|(_, report)| report)
     }
 
     /// Turns a member's heartbeat into events for the caller.
-    #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
     pub(super) fn handle_heartbeat(
         &mut self,
         (address, from): (SocketAddr, NodeId),
@@ -153,9 +143,8 @@ mod tests {
     const US: NodeId = NodeId(0xa << 120 | 1);
     const OTHER: NodeId = NodeId(0xb << 120 | 1);
 
-    #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
-    fn question(report: Option<Report>) -> HeartbeatQuery {
-        HeartbeatQuery { sent: Moment(86_400_000_000), asks: true, report }
+    fn question(has_report: bool) -> HeartbeatQuery {
+        HeartbeatQuery { sent: Moment(86_400_000_000), asks: true, has_report }
     }
 
     /// Two members of one cluster, of which the second has these features.
@@ -199,8 +188,8 @@ mod tests {
         let answer = HeartbeatReply { sent: Moment(7000), epoch: 3 };
         for (is_long_form, count) in [(false, 1), (true, 2)] {
             let [mut us, mut other] = two_members(is_long_form);
-            us.set_report(full_report());
-            let question = question(Some(full_report()));
+            us.set_report(&full_report());
+            let question = question(true);
             us.send_heartbeat(
                 address,
                 OTHER,
@@ -214,6 +203,7 @@ mod tests {
                 Event::Heartbeat { from: US, address, question },
             ];
             assert_eq!(deliver(&mut other, &sent), events);
+            assert_eq!(other.take_request_report(US), Some(full_report()));
         }
     }
 
@@ -256,7 +246,7 @@ mod tests {
     #[test]
     fn an_unresponsive_member_gets_the_long_form() {
         let [mut us, mut other] = two_members(false);
-        let question = Some(HeartbeatQuery { asks: false, ..question(None) });
+        let question = Some(HeartbeatQuery { asks: false, ..question(false) });
         us.send_heartbeat(member("us", 1).peer, OTHER, HeartbeatMessage { question, answer: None });
         let sent = datagrams(&mut us);
         other.cluster = ClusterId(0xd << 120);
@@ -272,7 +262,7 @@ mod tests {
     fn a_heartbeat_of_a_node_that_runs_for_a_day_takes_some_thirty_bytes() {
         let [mut us, _] = two_members(false);
         let (question, answer) =
-            (question(None), HeartbeatReply { sent: Moment(90_000_000_000), epoch: 1 });
+            (question(false), HeartbeatReply { sent: Moment(90_000_000_000), epoch: 1 });
         for (question, answer, bytes_max) in [
             (Some(question), None, 34),
             (Some(question), Some(answer), 40),
@@ -287,7 +277,7 @@ mod tests {
     #[test]
     fn a_short_heartbeat_with_a_wrong_sender_receiver_or_cluster_is_dropped() {
         let [mut us, mut other] = two_members(false);
-        let beat = HeartbeatMessage { question: Some(question(None)), answer: None };
+        let beat = HeartbeatMessage { question: Some(question(false)), answer: None };
         us.send_heartbeat(member("us", 1).peer, OTHER, beat);
         let sent = datagrams(&mut us);
         let dropped = |change: &dyn Fn(&mut Gossip)| {

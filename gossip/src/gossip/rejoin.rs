@@ -88,7 +88,7 @@ impl Gossip {
         else {
             return;
         };
-        let report = Box::new(Report { loading: true, ..Report::default() }.into());
+        let report = Box::new(Report { loading: true, ..Report::default() });
         let body = Body::LongHeartbeat { sent: now, requests_lease: false, report };
         self.send_as_member_of(cluster, address, id, body, Vec::new());
     }

@@ -5,7 +5,7 @@ use piccolo_schema::ids::NodeId;
 
 use super::Gossip;
 use crate::protocol::message::Body;
-use crate::protocol::node_report::NodeReport;
+use crate::protocol::report::Report;
 
 impl Gossip {
     /// Asks `relay` for the report of `member`.
@@ -20,12 +20,12 @@ impl Gossip {
     }
 
     /// Answers a request for the report of `member`.
-    pub fn relay_report(&mut self, to: NodeId, member: NodeId, report: &NodeReport) {
+    pub fn relay_report(&mut self, to: NodeId, member: NodeId, report: &Report) {
         self.send_to_member(to, Body::RelayedReport { member, report: Box::new(*report) });
     }
 
     /// Takes the member and the report of an answer. Call it before the next [`Self::receive`].
-    pub fn take_relayed_report(&mut self) -> Option<(NodeId, Box<NodeReport>)> {
+    pub fn take_relayed_report(&mut self) -> Option<(NodeId, Box<Report>)> {
         self.last_relayed_report.take()
     }
 

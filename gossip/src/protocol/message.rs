@@ -9,7 +9,6 @@ use piccolo_schema::time::Moment;
 use super::clock::ClockReading;
 use super::credentials::Credentials;
 use super::leave::LeaveMessage;
-use super::node_report::NodeReport;
 use super::report::Report;
 use crate::member::{Member, State};
 use crate::table::DIGEST_RANGES;
@@ -76,7 +75,7 @@ pub(crate) enum Body {
     Table,
     /// A heartbeat request in the long form, optionally with a lease request. `sent` is the
     /// sender's time.
-    LongHeartbeat { sent: Moment, requests_lease: bool, report: Box<NodeReport> },
+    LongHeartbeat { sent: Moment, requests_lease: bool, report: Box<Report> },
     /// The long-form reply to the heartbeat sent at `sent`. Grants a lease under `epoch`, unless
     /// that is zero.
     LongHeartbeatReply {
@@ -86,12 +85,12 @@ pub(crate) enum Body {
         is_grant_long: bool,
     },
     /// A heartbeat request, a reply or both in the short form, for members that support it.
-    /// `pair_tag` replaces the ids of sender, receiver and cluster. `report` extends the request's.
+    /// `pair_tag` replaces the ids of sender, receiver and cluster. `report` is the request's.
     ShortHeartbeat {
         pair_tag: u64,
         beat: Box<HeartbeatMessage>,
         clock: Option<ClockReading>,
-        report: Option<Box<NodeReport>>,
+        report: Option<Box<Report>>,
         is_grant_long: bool,
     },
     /// To a member of another cluster: the sender's cluster lists the receiver too, as in the first
@@ -102,7 +101,7 @@ pub(crate) enum Body {
     /// Asks for the report of this member, whose heartbeats do not reach the sender.
     ReportRequest(NodeId),
     /// The answer: the report of a member whose heartbeats reach the sender.
-    RelayedReport { member: NodeId, report: Box<NodeReport> },
+    RelayedReport { member: NodeId, report: Box<Report> },
     /// An operator's request to leave, or its answer.
     Leave(LeaveMessage),
 }
@@ -173,8 +172,8 @@ pub struct HeartbeatQuery {
     pub sent: Moment,
     /// Whether a lease is requested too. None is requested from a receiver that fails to reply.
     pub asks: bool,
-    /// The sender's status; `None` if the receiver already has it.
-    pub report: Option<Report>,
+    /// Whether the sender's [`Report`] comes along. The receiver may have it already.
+    pub has_report: bool,
 }
 
 /// A heartbeat reply.

@@ -18,8 +18,8 @@ use super::leave::{LeaveAnswer, LeaveMessage, LeaveRequest};
 use super::message::{
     Ballot, Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Join, Message, Refusal,
 };
-use super::node_report::NodeReport;
 use super::reject::Malformed;
+use super::report::Report;
 use crate::member::{
     ACCUSERS_MAX, Member, State, TextFault, check_name, check_zone, is_unicast_destination,
 };
@@ -94,7 +94,7 @@ fn write_short_heartbeat(
     pair: u64,
     beat: &HeartbeatMessage,
     clock: Option<ClockReading>,
-    report: Option<&NodeReport>,
+    report: Option<&Report>,
 ) {
     to.set_pair(pair);
     if let Some(clock) = clock {
@@ -332,10 +332,10 @@ const fn message_without_ids(body: Body) -> Message {
 /// Reads the short form. Times are in milliseconds; zero means that the request or reply is absent.
 fn read_short_heartbeat(beat: wire::beat::Reader<'_>) -> Result<Body, Malformed> {
     let report =
-        if beat.has_report() { Some(Box::new(NodeReport::read(beat.get_report()?))) } else { None };
+        if beat.has_report() { Some(Box::new(Report::read(beat.get_report()?))) } else { None };
     let moment = |millis: u64| (millis > 0).then_some(Moment(millis.saturating_mul(1000)));
-    let (asks, base) = (beat.get_asks(), report.as_ref().map(|report| report.base));
-    let question = moment(beat.get_sent()).map(|sent| HeartbeatQuery { sent, asks, report: base });
+    let (asks, has_report) = (beat.get_asks(), report.is_some());
+    let question = moment(beat.get_sent()).map(|sent| HeartbeatQuery { sent, asks, has_report });
     let epoch = u64::from(beat.get_epoch());
     let answer = moment(beat.get_answers()).map(|sent| HeartbeatReply { sent, epoch });
     Ok(Body::ShortHeartbeat {
@@ -384,7 +384,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
             Body::LongHeartbeat {
                 sent,
                 requests_lease,
-                report: Box::new(NodeReport::read(heartbeat.get_report()?)),
+                report: Box::new(Report::read(heartbeat.get_report()?)),
             }
         }
         Which::Support(support) => {
@@ -400,7 +400,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
         Which::ReportRequest(member) => Body::ReportRequest(NodeId(read_id(member?))),
         Which::RelayedReport(relayed) => {
             let relayed = relayed?;
-            let report = Box::new(NodeReport::read(relayed.get_report()?));
+            let report = Box::new(Report::read(relayed.get_report()?));
             Body::RelayedReport { member: NodeId(read_id(relayed.get_member()?)), report }
         }
         Which::LeaveRequest(it) => Body::Leave(LeaveMessage::Request(LeaveRequest::read(it?)?)),

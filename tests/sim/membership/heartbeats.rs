@@ -52,7 +52,8 @@ impl World {
             });
             let Some(receiver) = receiver.map(|receiver| self.gossip(receiver)) else { continue };
             if receiver.me().id != id || receiver.cluster() != cluster {
-                let request = Some(HeartbeatQuery { sent: self.now, asks: false, report: None });
+                let request =
+                    Some(HeartbeatQuery { sent: self.now, asks: false, has_report: false });
                 let heartbeat = HeartbeatMessage { question: request, answer: None };
                 self.with_gossip(index, |gossip, _| gossip.send_heartbeat(to, id, heartbeat));
             } else if receiver.deadline() != Moment::NEVER {

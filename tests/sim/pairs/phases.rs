@@ -141,7 +141,7 @@ impl Run {
             if world.running().into_iter().any(|it| world.instance(it).node.home_node().is_some()) {
                 gathered_at.get_or_insert(now);
             }
-            if world.instance(0).node.node_reports().any(|(_, report)| report.ails) {
+            if world.instance(0).node.reports().any(|(_, report)| report.ails) {
                 self.testbed.report(Kind::FalseAlarm, "a node counts as unhealthy".into());
             }
             let before = std::mem::replace(&mut terms, self.terms());

@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_gossip::HeartbeatQuery;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
-use super::peer::{HeartbeatContent, Peer, Schedule};
+use super::peer::{Peer, Schedule};
 use super::{PeerLease, PeerLeases, RetryHistory, Timing};
 
 /// The average time between two regular heartbeats to any passive peers.
@@ -38,7 +39,7 @@ pub(crate) struct Heartbeat {
     /// The peer that gets the heartbeat.
     pub(crate) to: NodeId,
     pub(crate) address: SocketAddr,
-    pub(crate) request: HeartbeatContent,
+    pub(crate) request: HeartbeatQuery,
 }
 
 impl Heartbeats {
@@ -235,7 +236,7 @@ impl Heartbeats {
         &mut self,
         node: NodeId,
         now: Moment,
-    ) -> Option<HeartbeatContent> {
+    ) -> Option<HeartbeatQuery> {
         let has_grant = self.leases.get(node)?.granted_until() > now;
         let peer = self.peers.get_mut(&node).filter(|it| it.should_piggyback(now, has_grant))?;
         let request = peer.build_next_heartbeat(now, self.status_report_seq);

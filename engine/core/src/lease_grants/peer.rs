@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use piccolo_gossip::HeartbeatQuery;
 use piccolo_schema::time::Moment;
 
 use super::{RetryHistory, Timing};
@@ -19,16 +20,6 @@ pub(super) struct Schedule {
     pub(super) slot_counts_report_seq: u64,
     /// Heartbeats are as frequent as retries, to measure packet loss sooner.
     pub(super) measures_loss: bool,
-}
-
-/// The content of a heartbeat.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct HeartbeatContent {
-    pub(crate) sent_at: Moment,
-    /// It requests a lease grant, and not only a reply.
-    pub(crate) requests_lease: bool,
-    /// It carries this node's status report, which the peer may not have yet.
-    pub(crate) carries_report: bool,
 }
 
 /// The state of this node's heartbeats to one peer.
@@ -161,7 +152,7 @@ impl Peer {
 
     /// Builds a heartbeat and records it as sent. It requests a lease only if the peer has replied
     /// recently and TCP is up. It carries report number `report` unless the peer surely has it.
-    pub(super) fn build_next_heartbeat(&mut self, now: Moment, report: u64) -> HeartbeatContent {
+    pub(super) fn build_next_heartbeat(&mut self, now: Moment, report: u64) -> HeartbeatQuery {
         // Truncate to whole milliseconds, as the reply echoes it.
         let sent_at = Moment(now.0 / 1000 * 1000);
         if self
@@ -177,7 +168,7 @@ impl Peer {
         if !requests_lease || self.sent_report_seq_and_time.0 != report {
             self.sent_report_seq_and_time = (report, sent_at);
         }
-        HeartbeatContent { sent_at, requests_lease, carries_report }
+        HeartbeatQuery { sent: sent_at, asks: requests_lease, has_report: carries_report }
     }
 
     /// The number of the report that the peer certainly has. Zero if it may have none, or may have

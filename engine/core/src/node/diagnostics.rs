@@ -11,7 +11,7 @@ use piccolo_admin_api::leaders::Home;
 use piccolo_admin_api::service::{ServiceStatus, Unavailable};
 use piccolo_admin_api::shortage::Shortage;
 use piccolo_admin_api::slow_node::SlowNode;
-use piccolo_gossip::{Member, NodeReport};
+use piccolo_gossip::{Member, Report};
 use piccolo_schema::ids::NodeId;
 
 use super::{Handovers, Node, differences, shortage, slowness};
@@ -98,8 +98,8 @@ impl Node {
     }
 
     /// The latest report of this node and of each peer.
-    pub fn node_reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
-        self.state.node_reports()
+    pub fn reports(&self) -> impl Iterator<Item = (NodeId, &Report)> {
+        self.state.reports()
     }
 
     /// Whether another live member last reported slots to migrate.

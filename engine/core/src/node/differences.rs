@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_admin_api::differences::{COMPATIBLE_WITH, Difference, VERSION};
-use piccolo_gossip::{Member, NodeReport};
+use piccolo_gossip::{Member, Report};
 use piccolo_schema::release::Release;
 use piccolo_schema::time::Moment;
 
@@ -83,17 +83,17 @@ fn reported_differences(state: &NodeState) -> Vec<Difference> {
 }
 
 /// A member's `--compatible-with`.
-fn kept_release(member: &Member, report: &NodeReport) -> Option<Release> {
+fn kept_release(member: &Member, report: &Report) -> Option<Release> {
     Release::kept_by(major_and_minor(report), member.features)
 }
 
-fn major_and_minor(report: &NodeReport) -> (u16, u16) {
+fn major_and_minor(report: &Report) -> (u16, u16) {
     ((report.version >> 48) as u16, (report.version >> 32) as u16)
 }
 
 /// Omits the members whose shards have yet to publish their settings.
-fn reporting_members(state: &NodeState) -> Vec<(&Member, &NodeReport)> {
-    let reports: BTreeMap<_, _> = state.node_reports().collect();
+fn reporting_members(state: &NodeState) -> Vec<(&Member, &Report)> {
+    let reports: BTreeMap<_, _> = state.reports().collect();
     let live = state.members().filter(|member| member.state.is_live());
     live.filter_map(|member| Some((member, *reports.get(&member.id)?)))
         .filter(|(_, it)| it.settings != [0; 8])

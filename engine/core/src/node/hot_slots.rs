@@ -67,7 +67,7 @@ impl HotSlots {
     /// Finds the winning claims in the members' reports.
     pub(super) fn update_leaders_by_load(&mut self, state: &NodeState, now: Moment) {
         let mut winning = BTreeMap::new();
-        for (node, report) in state.node_reports() {
+        for (node, report) in state.reports() {
             let claims = report.hot_slots.claims.items();
             let is_live = || state.members.node(node).is_some_and(|it| it.state.is_live());
             if !claims.is_empty() && !report.ails && is_live() {
@@ -149,7 +149,7 @@ impl HotSlots {
     /// Claims the slots that one of their leaders offers to this node.
     fn accept_offers(&mut self, state: &NodeState, log: &mut Outputs, now: Moment) {
         let (me, placement) = (state.me(), &state.target.placement);
-        let offered = state.node_reports().find_map(|(from, report)| {
+        let offered = state.reports().find_map(|(from, report)| {
             let offers = report.hot_slots.offers.items().iter().filter(|(slot, to)| {
                 let Some((first, others)) = placement.owners(*slot).split_first() else {
                     return false;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use piccolo_admin_api::leaders::{Handover, HandoverReason};
 use piccolo_admin_api::slow_node::SlowCause;
 use piccolo_admin_api::status::{RangeStatus, SlotRangeStatus};
-use piccolo_gossip::{NodeReport, State};
+use piccolo_gossip::{Report, State};
 use piccolo_ring::placement::Placement;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
@@ -87,7 +87,7 @@ impl Leaders {
         claims: BTreeMap<Slot, NodeId>,
         home: Option<NodeId>,
     ) -> bool {
-        let ailing = state.node_reports().filter(|(_, report)| report.ails);
+        let ailing = state.reports().filter(|(_, report)| report.ails);
         let mut faults: BTreeMap<_, _> = ailing.map(|(node, it)| (node, worst_fault(it))).collect();
         // A slow node's report often expires, which is no sign of recovery.
         let is_unheard = |node| {
@@ -192,7 +192,7 @@ fn recent<T: Ord + Copy>(
     last_at.keys().copied().collect()
 }
 
-fn worst_fault(report: &NodeReport) -> NodeFault {
+fn worst_fault(report: &Report) -> NodeFault {
     match SlowCause::of(report.slow_cause) {
         _ if report.has_unhealthy_disk => NodeFault::Disk,
         Some(SlowCause::Recovering) | None if report.has_wrong_clock => NodeFault::Clock,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use piccolo_gossip::NodeReport;
+use piccolo_gossip::Report;
 use piccolo_schema::time::Moment;
 
 use crate::interface::report::MigrationWork;
@@ -121,7 +121,7 @@ impl StallDetector {
     pub(super) fn observe<'a>(
         &mut self,
         now: Moment,
-        reports: impl ExactSizeIterator<Item = &'a NodeReport>,
+        reports: impl ExactSizeIterator<Item = &'a Report>,
         replicas: usize,
         is_paused: bool,
     ) {
@@ -215,8 +215,7 @@ mod tests {
     fn a_repair_stalls_only_if_it_has_enough_nodes_and_nothing_changes() {
         let mut detector = StallDetector::default();
         let mut is_stalled = |seconds, nodes, short| {
-            let (now, mut report) =
-                (Moment(5) + Duration::from_secs(seconds), NodeReport::default());
+            let (now, mut report) = (Moment(5) + Duration::from_secs(seconds), Report::default());
             report.short = short;
             detector.observe(now, std::iter::repeat_n(&report, nodes), 3, false);
             detector.is_stalled(now)

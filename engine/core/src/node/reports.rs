@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use piccolo_gossip::{Member, NodeReport};
+use piccolo_gossip::{Member, Report};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -19,7 +19,7 @@ const RELAYS_PER_REQUEST: usize = 3;
 /// The report of this node, and the current report of each peer.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    pub(super) own_report: NodeReport,
+    pub(super) own_report: Report,
     by_peer: BTreeMap<NodeId, PeerReport>,
     checked_at: Moment,
     /// After a pause of this node, the peers have until then to confirm their reports.
@@ -29,7 +29,7 @@ pub(super) struct Reports {
 #[derive(Debug, Default)]
 struct PeerReport {
     /// Kept when it expires: a heartbeat omits the report that this node has acknowledged.
-    latest: Option<NodeReport>,
+    latest: Option<Report>,
     is_expired: bool,
     /// When the peer's last heartbeat arrived.
     heard_at: Option<Moment>,
@@ -43,7 +43,7 @@ struct PeerReport {
 }
 
 impl PeerReport {
-    fn current(&self) -> Option<&NodeReport> {
+    fn current(&self) -> Option<&Report> {
         self.latest.as_ref().filter(|_| !self.is_expired)
     }
 
@@ -66,20 +66,20 @@ impl PeerReport {
 
 impl Reports {
     /// A peer's report, unless it has expired.
-    pub(super) fn peer_report(&self, node: NodeId) -> Option<&NodeReport> {
+    pub(super) fn peer_report(&self, node: NodeId) -> Option<&Report> {
         self.by_peer.get(&node)?.current()
     }
 
     /// The peers' reports that have not expired.
-    pub(super) fn peer_reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
+    pub(super) fn peer_reports(&self) -> impl Iterator<Item = (NodeId, &Report)> {
         self.by_peer.iter().filter_map(|(node, peer)| Some((*node, peer.current()?)))
     }
 }
 
 /// A peer's report that has arrived or is valid again.
 pub(super) struct ReportChange {
-    pub(super) before: Option<NodeReport>,
-    pub(super) report: NodeReport,
+    pub(super) before: Option<Report>,
+    pub(super) report: Report,
 }
 
 impl NodeState {
@@ -150,7 +150,7 @@ impl NodeState {
     fn confirm_report(
         &mut self,
         node: NodeId,
-        report: Option<&NodeReport>,
+        report: Option<&Report>,
         now: Moment,
     ) -> Option<ReportChange> {
         let peer = self.reports.by_peer.get_mut(&node)?;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use piccolo_admin_api::service::ServiceStatus;
-use piccolo_gossip::{Member, NodeReport, State};
+use piccolo_gossip::{Member, Report, State};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
@@ -121,7 +121,7 @@ impl Service {
         shards: &ShardReports,
     ) {
         self.observed_at = now;
-        let reports: BTreeMap<NodeId, &NodeReport> =
+        let reports: BTreeMap<NodeId, &Report> =
             reachable_reports(state, links).map(|(member, report)| (member.id, report)).collect();
         self.slots = SlotCounts::of(shards, &reports);
         self.changes.observe(state, now, &reports, self.slots.leaderless > 0);
@@ -172,7 +172,7 @@ struct SlotCounts {
 }
 
 impl SlotCounts {
-    fn of(shards: &ShardReports, reports: &BTreeMap<NodeId, &NodeReport>) -> Self {
+    fn of(shards: &ShardReports, reports: &BTreeMap<NodeId, &Report>) -> Self {
         let mut counts = Self::default();
         let mut reached_by_leader = BTreeMap::<NodeId, u64>::new();
         for service in shards.iter().map(|it| &it.service) {
@@ -214,7 +214,7 @@ impl SlotCounts {
 fn reachable_reports<'a>(
     state: &'a NodeState,
     links: &Links,
-) -> impl Iterator<Item = (&'a Member, &'a NodeReport)> {
+) -> impl Iterator<Item = (&'a Member, &'a Report)> {
     state.members().filter_map(|member| {
         if member.id == state.me() {
             return Some((member, state.own_report()));

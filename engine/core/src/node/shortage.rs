@@ -36,7 +36,7 @@ impl LoggedShortages {
 
 pub(super) fn shortage(state: &NodeState) -> Shortage {
     let mut shortage = Shortage::default();
-    for (id, report) in state.node_reports().filter(|(_, it)| it.refused_slots > 0) {
+    for (id, report) in state.reports().filter(|(_, it)| it.refused_slots > 0) {
         let (slots, bytes) = (report.refused_slots.into(), report.refused_bytes);
         let member = state.members.node(id).filter(|it| it.state.is_live());
         shortage.nodes.extend(
@@ -50,8 +50,8 @@ pub(super) fn shortage(state: &NodeState) -> Shortage {
 
 /// The advice for lacking memory, once all replicas that fit have migrated.
 pub(super) fn lasting_memory_shortage(state: &NodeState) -> Option<String> {
-    let is_migrating = state.are_others_migrating()
-        || state.node_reports().next().is_some_and(|(_, own)| own.left > 0);
+    let is_migrating =
+        state.are_others_migrating() || state.reports().next().is_some_and(|(_, own)| own.left > 0);
     shortage(state).memory_advice().filter(|_| state.target.settled && !is_migrating)
 }
 

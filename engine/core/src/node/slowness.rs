@@ -9,7 +9,7 @@ mod fsync_latency;
 use std::time::Duration;
 
 use piccolo_admin_api::slow_node::{SlowCause, SlowNode};
-use piccolo_gossip::NodeReport;
+use piccolo_gossip::Report;
 use piccolo_schema::time::Moment;
 
 use super::{NodeAction, NodeState, Outputs};
@@ -98,7 +98,7 @@ impl Slowness {
         self.pauses |= u16::from(late >= PAUSE_MIN);
     }
 
-    pub(super) fn fill_report(&self, report: &mut NodeReport) {
+    pub(super) fn fill_report(&self, report: &mut Report) {
         report.slow_score = self.score as u8;
         report.fsync_millis = self.fsync_latency.reported_millis();
         report.slow_cause = self.cause_number();
@@ -205,7 +205,7 @@ impl Slowness {
 }
 
 pub(super) fn slow_nodes(state: &NodeState) -> Vec<SlowNode> {
-    let slow = state.node_reports().filter_map(|(id, report)| {
+    let slow = state.reports().filter_map(|(id, report)| {
         let cause = SlowCause::of(report.slow_cause)?;
         let member = state.gossip.member(id).filter(|it| it.state.is_live())?;
         Some(SlowNode::new(member.name.clone(), cause))

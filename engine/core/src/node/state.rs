@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use piccolo_gossip::{Gossip, Member, NodeReport, State};
+use piccolo_gossip::{Gossip, Member, Report, State};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
@@ -57,13 +57,13 @@ impl NodeState {
         self.gossip.members()
     }
 
-    pub(super) fn node_reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
+    pub(super) fn reports(&self) -> impl Iterator<Item = (NodeId, &Report)> {
         std::iter::once((self.me(), &self.reports.own_report)).chain(self.reports.peer_reports())
     }
 
     /// The reports of this node and of the peers that answer it.
-    pub(super) fn current_reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
-        self.node_reports().filter(|(id, _)| *id == self.me() || self.has_recent_reply(*id))
+    pub(super) fn current_reports(&self) -> impl Iterator<Item = (NodeId, &Report)> {
+        self.reports().filter(|(id, _)| *id == self.me() || self.has_recent_reply(*id))
     }
 
     /// The nodes that lead slots, if this node and the peers that answer it lead every slot.
@@ -73,11 +73,11 @@ impl NodeState {
         (led == u32::from(Slot::COUNT)).then(|| leaders().map(|(id, _)| id).collect())
     }
 
-    pub(super) fn report_of(&self, node: NodeId) -> Option<&NodeReport> {
+    pub(super) fn report_of(&self, node: NodeId) -> Option<&Report> {
         if node == self.me() { Some(self.own_report()) } else { self.reports.peer_report(node) }
     }
 
-    pub(super) fn own_report(&self) -> &NodeReport {
+    pub(super) fn own_report(&self) -> &Report {
         &self.reports.own_report
     }
 
@@ -90,11 +90,11 @@ impl NodeState {
         !self.reports.own_report.pauses.is_multiple_of(2)
     }
 
-    pub(super) fn live_report(&self, node: NodeId) -> Option<&NodeReport> {
+    pub(super) fn live_report(&self, node: NodeId) -> Option<&Report> {
         self.gossip.member(node).filter(|it| it.state.is_live()).and(self.report_of(node))
     }
 
-    pub(super) fn live_reports(&self) -> impl Iterator<Item = &NodeReport> {
+    pub(super) fn live_reports(&self) -> impl Iterator<Item = &Report> {
         self.members().filter_map(|it| self.live_report(it.id))
     }
 

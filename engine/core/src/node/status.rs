@@ -3,15 +3,13 @@
 
 use std::time::Duration;
 
-use piccolo_gossip::{HeartbeatQuery, NodeReport, Report};
-use piccolo_schema::ids::NodeId;
+use piccolo_gossip::Report;
 use piccolo_schema::time::Moment;
 
 use super::differences::own_version;
 use super::reports::ReportChange;
 use super::{Node, NodeAction};
 use crate::interface::ShardReports;
-use crate::lease_grants::HeartbeatContent;
 
 /// How long a fault must last before leadership is transferred. Writes that wait for the disk
 /// time out after 5 s.
@@ -90,15 +88,14 @@ impl Health {
 
 /// Whether other nodes act on this change, so that it must be sent at once. Informational numbers
 /// wait for the next heartbeat, since some change with every write.
-fn is_urgent_report_change(before: &NodeReport, after: &NodeReport) -> bool {
-    let actionable = |of: &NodeReport| {
-        (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full(), of.ails)
-    };
-    let faults = |of: &NodeReport| (of.behind, of.no_tcp, of.no_udp, of.stalled, of.disk_trouble);
-    let causes = |of: &NodeReport| (of.slow_cause, of.has_unhealthy_disk, of.has_wrong_clock);
+fn is_urgent_report_change(before: &Report, after: &Report) -> bool {
+    let actionable =
+        |of: &Report| (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full(), of.ails);
+    let faults = |of: &Report| (of.behind, of.no_tcp, of.no_udp, of.stalled, of.disk_trouble);
+    let causes = |of: &Report| (of.slow_cause, of.has_unhealthy_disk, of.has_wrong_clock);
     // WAIT counts fewer replicas while any slot lacks one.
-    let lacks_replicas = |of: &NodeReport| of.short > 0;
-    let service = |of: &NodeReport| {
+    let lacks_replicas = |of: &Report| of.short > 0;
+    let service = |of: &Report| {
         let failing_slots = [of.unreadable, of.read_only, of.lacking_disks];
         (failing_slots.map(|count| count > 0), of.is_out_of_memory, of.serves_all)
     };
@@ -120,7 +117,7 @@ impl Node {
     /// Takes this node's new health report, which heartbeats carry to the peers. The node itself
     /// fills in readiness, the pause counter, and the health of its disk, links and shards. Also
     /// logs when slots become under-replicated or recover.
-    pub fn set_report(&mut self, mut report: NodeReport) {
+    pub fn set_report(&mut self, mut report: Report) {
         report.pauses = self.state.reports.own_report.pauses;
         report.hot_slots = self.state.reports.own_report.hot_slots;
         report.home = self.state.reports.own_report.home;
@@ -175,7 +172,7 @@ impl Node {
     }
 
     /// Sets the fields by which the members rank this node as a leader.
-    fn fill_in_faults(&self, report: &mut NodeReport) {
+    fn fill_in_faults(&self, report: &mut Report) {
         report.has_unhealthy_disk = self.disk_health.is_unhealthy;
         report.has_wrong_clock = self.clock.is_wrong();
         report.slow_cause = self.slowness.cause_number();
@@ -183,34 +180,17 @@ impl Node {
     }
 
     /// Edits this node's report and, if it has changed, passes it to gossip and the heartbeats.
-    pub(super) fn update_own_report(&mut self, edit: impl FnOnce(&mut NodeReport)) {
+    pub(super) fn update_own_report(&mut self, edit: impl FnOnce(&mut Report)) {
         let before = self.state.reports.own_report;
         edit(&mut self.state.reports.own_report);
         let report = self.state.reports.own_report;
         if report != before {
-            self.state.gossip.set_node_report(&report);
+            self.state.gossip.set_report(&report);
             self.state.heartbeats.on_new_report(is_urgent_report_change(&before, &report));
             if (report.led, report.short) != (before.led, before.short) {
                 self.state.heartbeats.on_new_slot_counts();
             }
         }
-    }
-
-    /// Builds a heartbeat request, with this node's report if the peer needs it.
-    pub(super) fn heartbeat_request(
-        &self,
-        HeartbeatContent { sent_at, requests_lease, carries_report }: HeartbeatContent,
-    ) -> HeartbeatQuery {
-        HeartbeatQuery {
-            sent: sent_at,
-            asks: requests_lease,
-            report: carries_report.then_some(self.state.reports.own_report.base),
-        }
-    }
-
-    /// As [`Self::node_reports`], with only the fields of each [`Report`].
-    pub fn reports(&self) -> impl Iterator<Item = (NodeId, &Report)> {
-        self.node_reports().map(|(node, report)| (node, &report.base))
     }
 
     /// Pauses or resumes rebalancing in the whole cluster. The reports spread the change.

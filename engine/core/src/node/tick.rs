@@ -201,7 +201,7 @@ impl Node {
             self.state.gossip.advance(now);
         }
         for Heartbeat { to, address, request } in self.state.heartbeats.take_due_heartbeats(now) {
-            let question = Some(self.heartbeat_request(request));
+            let question = Some(request);
             self.state.gossip.send_heartbeat(
                 address,
                 to,

@@ -115,7 +115,7 @@ impl Node {
             has_earlier_long_grants: self.has_earlier_long_grants,
             is_time_unchecked: self.clock.is_unchecked(),
             awaits_peer_time: self.clock.awaits_peer_time(&self.state, now),
-            has_short_slots: self.state.node_reports().any(|(_, report)| report.short > 0),
+            has_short_slots: self.state.reports().any(|(_, report)| report.short > 0),
             are_most_slots_unwritable: self.service.are_most_slots_unwritable(),
             pace: rebalancing_pace::common_pace(&self.state),
         });
@@ -221,7 +221,7 @@ impl Node {
         let least_room = others().filter_map(|(_, report)| memory_limit(report)).min();
         let (features, bonds) = (self.state.gossip.features(), PeerLeases::default());
         let short_of_time =
-            self.state.node_reports().filter(|(node, report)| report.is_stopping && is_live(*node));
+            self.state.reports().filter(|(node, report)| report.is_stopping && is_live(*node));
         let stops = |it: &&Member| it.has_stopped() || self.state.is_stopping(it);
         let stopping = self.state.expected_members().filter(stops).map(|it| it.id).collect();
         Members {

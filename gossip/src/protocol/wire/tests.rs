@@ -7,7 +7,7 @@ use crate::config::DATAGRAM_BYTES_MIN;
 use crate::member::tests::member;
 use crate::protocol::cipher::ENCRYPTION_BYTES;
 use crate::protocol::credentials::{ClusterName, PROOFS_MAX, PasswordProofs};
-use crate::protocol::node_report::tests::full_node_report;
+use crate::protocol::report::tests::full_report;
 
 fn message(body: Body, updates: Vec<Member>) -> Message {
     let (cluster, from, to) = (ClusterId(u128::MAX - 1), NodeId(7 << 100), NodeId(3));
@@ -144,7 +144,7 @@ fn leave_messages_round_trip_in_the_smallest_datagram() {
 /// These messages carry no updates, so the report may fill the datagram.
 #[test]
 fn the_largest_report_round_trips_in_the_smallest_datagram() {
-    let report = || Box::new(full_node_report());
+    let report = || Box::new(full_report());
     for body in [
         Body::LongHeartbeat { sent: Moment(u64::MAX), requests_lease: true, report: report() },
         Body::RelayedReport { member: NodeId(u128::MAX), report: report() },

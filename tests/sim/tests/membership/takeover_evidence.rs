@@ -37,7 +37,7 @@ impl Cluster {
             self.now = self.now + seconds(1) / 100;
             for (index, led) in led.into_iter().enumerate().take(self.nodes.len()) {
                 self.nodes[index].observe(self.now, Observed::default());
-                self.nodes[index].set_report(Report { led, ..Report::default() }.into());
+                self.nodes[index].set_report(Report { led, ..Report::default() });
                 self.nodes[index].advance(self.now);
                 self.perform_actions(index);
             }

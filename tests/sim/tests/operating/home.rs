@@ -104,7 +104,7 @@ impl Scenario {
     #[track_caller]
     fn assert_gathered(&mut self, reason: HomeReason) -> usize {
         let (counts, node) = (self.counts(), &self.world.instance(0).node);
-        let work: Vec<_> = node.node_reports().map(|(_, report)| report.home).collect();
+        let work: Vec<_> = node.reports().map(|(_, report)| report.home).collect();
         let Some(home) = counts.iter().position(|led| *led == ALL) else {
             panic!("{counts:?} with {work:?}: {}", self.world.describe())
         };

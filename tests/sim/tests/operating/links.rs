@@ -34,7 +34,7 @@ fn key_led_by(world: &mut World, host: usize) -> String {
 /// The memory limit of the host `of`, if the host `at` has its report.
 fn reported_limit(world: &mut World, at: usize, of: usize) -> Option<u64> {
     let id = world.instance(of).node.me();
-    let mut reports = world.instance(at).node.node_reports();
+    let mut reports = world.instance(at).node.reports();
     reports.find(|(node, _)| *node == id).map(|(_, report)| report.memory_max)
 }
 

@@ -32,7 +32,7 @@ fn simulate(
     set(&mut nodes[0], &[5], &[]);
     set(&mut nodes[1], &[4], &[]);
     // The arrival time, the receiver, the heartbeat that it answers, and its own heartbeat.
-    let mut in_flight: Vec<(u64, usize, Option<Moment>, Option<HeartbeatContent>)> = Vec::new();
+    let mut in_flight: Vec<(u64, usize, Option<Moment>, Option<HeartbeatQuery>)> = Vec::new();
     let (mut sent, mut answers) = (0, Vec::new());
     for at in 1000..1000 + millis {
         let now = Moment(at * 1000);
@@ -44,11 +44,7 @@ fn simulate(
                 answers.push((now, answer));
             }
             if let Some(request) = request {
-                outgoing.push((
-                    1 - to,
-                    Some(request.sent_at),
-                    nodes[to].piggyback_request(from, now),
-                ));
+                outgoing.push((1 - to, Some(request.sent), nodes[to].piggyback_request(from, now)));
             }
         }
         for (index, node) in nodes.iter_mut().enumerate() {
@@ -124,7 +120,7 @@ fn a_new_epoch_is_reported_once_and_only_from_a_valid_reply() {
 }
 
 /// The next heartbeat to node 1, at the time it is due.
-fn next_heartbeat(heartbeats: &mut Heartbeats) -> HeartbeatContent {
+fn next_heartbeat(heartbeats: &mut Heartbeats) -> HeartbeatQuery {
     loop {
         if let [heartbeat] =
             heartbeats.take_due_heartbeats(heartbeats.deadline().max(Moment(1_000_000)))[..]
@@ -139,20 +135,18 @@ fn a_lease_is_requested_only_from_a_peer_that_replies() {
     let mut heartbeats = peers(&[1]);
     let node = NodeId(1);
     let first = next_heartbeat(&mut heartbeats);
-    assert!(!first.requests_lease, "nothing is known of it");
-    assert_eq!(heartbeats.receive_heartbeat(node, false, first.sent_at), Some(0));
+    assert!(!first.asks, "nothing is known of it");
+    assert_eq!(heartbeats.receive_heartbeat(node, false, first.sent), Some(0));
     assert_eq!(heartbeats.leases().get(node).unwrap().granted_to_peer.get(), (0, 0));
     assert!(
-        !heartbeats.receive_reply(node, first.sent_at, 0, Short, first.sent_at),
+        !heartbeats.receive_reply(node, first.sent, 0, Short, first.sent),
         "heard is not supported"
     );
     let second = next_heartbeat(&mut heartbeats);
-    assert!(
-        second.requests_lease && second.sent_at.since(first.sent_at) == Duration::from_millis(100)
-    );
-    while next_heartbeat(&mut heartbeats).requests_lease {}
+    assert!(second.asks && second.sent.since(first.sent) == Duration::from_millis(100));
+    while next_heartbeat(&mut heartbeats).asks {}
     assert_eq!(
-        next_heartbeat(&mut heartbeats).sent_at.since(first.sent_at),
+        next_heartbeat(&mut heartbeats).sent.since(first.sent),
         LEASE_GRANT + Duration::from_millis(100)
     );
 }
@@ -160,31 +154,31 @@ fn a_lease_is_requested_only_from_a_peer_that_replies() {
 #[test]
 fn a_report_is_resent_until_confirmed_and_again_after_an_outage() {
     let mut heartbeats = peers(&[1]);
-    let answer = |heartbeats: &mut Heartbeats, request: HeartbeatContent| {
-        heartbeats.receive_reply(NodeId(1), request.sent_at, 1, Short, request.sent_at);
+    let answer = |heartbeats: &mut Heartbeats, request: HeartbeatQuery| {
+        heartbeats.receive_reply(NodeId(1), request.sent, 1, Short, request.sent);
     };
     heartbeats.on_new_report(false);
     for carries_report in [true, false, false] {
         let heartbeat = next_heartbeat(&mut heartbeats);
-        assert_eq!(heartbeat.carries_report, carries_report);
+        assert_eq!(heartbeat.has_report, carries_report);
         answer(&mut heartbeats, heartbeat);
     }
     heartbeats.on_new_report(false);
-    assert!(next_heartbeat(&mut heartbeats).carries_report);
+    assert!(next_heartbeat(&mut heartbeats).has_report);
     let again = next_heartbeat(&mut heartbeats);
-    assert!(again.carries_report, "the first one was lost");
+    assert!(again.has_report, "the first one was lost");
     answer(&mut heartbeats, again);
     let known = next_heartbeat(&mut heartbeats);
-    assert!(!known.carries_report);
-    while next_heartbeat(&mut heartbeats).requests_lease {}
-    assert!(next_heartbeat(&mut heartbeats).carries_report, "it may have forgotten");
+    assert!(!known.has_report);
+    while next_heartbeat(&mut heartbeats).asks {}
+    assert!(next_heartbeat(&mut heartbeats).has_report, "it may have forgotten");
 }
 
 #[test]
 fn an_urgent_report_is_sent_at_the_retry_interval() {
     let mut heartbeats = peers(&[1]);
-    let answer = |heartbeats: &mut Heartbeats, request: HeartbeatContent| {
-        heartbeats.receive_reply(NodeId(1), request.sent_at, 1, Short, request.sent_at);
+    let answer = |heartbeats: &mut Heartbeats, request: HeartbeatQuery| {
+        heartbeats.receive_reply(NodeId(1), request.sent, 1, Short, request.sent);
     };
     for _ in 0..3 {
         let heartbeat = next_heartbeat(&mut heartbeats);
@@ -195,12 +189,12 @@ fn an_urgent_report_is_sent_at_the_retry_interval() {
     heartbeats.on_new_report(true);
     let urgent_heartbeat = next_heartbeat(&mut heartbeats);
     assert!(
-        urgent_heartbeat.carries_report
-            && urgent_heartbeat.sent_at.since(heartbeat.sent_at) == Duration::from_millis(100)
+        urgent_heartbeat.has_report
+            && urgent_heartbeat.sent.since(heartbeat.sent) == Duration::from_millis(100)
     );
     answer(&mut heartbeats, urgent_heartbeat);
     assert!(
-        next_heartbeat(&mut heartbeats).sent_at.since(urgent_heartbeat.sent_at)
+        next_heartbeat(&mut heartbeats).sent.since(urgent_heartbeat.sent)
             > Duration::from_millis(300)
     );
 }
@@ -226,13 +220,13 @@ fn a_passive_peer_becomes_silent_only_after_it_has_missed_heartbeats() {
         heartbeats.set_modes(now, |_| Long, |_| true);
         heartbeats.leases().get(node).unwrap().silent_at()
     };
-    let start = next_heartbeat(&mut heartbeats).sent_at;
+    let start = next_heartbeat(&mut heartbeats).sent;
     heartbeats.receive_heartbeat(node, true, start);
     heartbeats.receive_reply(node, start, 0, Short, start);
     assert_eq!(silent_at(&mut heartbeats, start), Moment::NEVER);
     let missed = next_heartbeat(&mut heartbeats);
-    assert!(missed.carries_report && !missed.requests_lease);
-    assert_eq!(silent_at(&mut heartbeats, missed.sent_at), Moment::NEVER);
-    let later = missed.sent_at + Long.grant();
+    assert!(missed.has_report && !missed.asks);
+    assert_eq!(silent_at(&mut heartbeats, missed.sent), Moment::NEVER);
+    let later = missed.sent + Long.grant();
     assert_eq!(silent_at(&mut heartbeats, later), later + Long.grant());
 }

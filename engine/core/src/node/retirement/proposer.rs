@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use piccolo_gossip::{Member, NodeReport};
+use piccolo_gossip::{Member, Report};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -120,7 +120,7 @@ fn is_unneeded(state: &NodeState, member: &Member, now: Moment) -> bool {
         return false;
     }
     let reports = || state.current_reports().map(|(_, report)| report);
-    let is_done = |it: &NodeReport| it.left == 0 && it.missing_replicas == 0;
+    let is_done = |it: &Report| it.left == 0 && it.missing_replicas == 0;
     // With fewer nodes than replicas, no slot ever has all of them.
     let is_as_large_as_before = || {
         state.retirements.records.get(&member.name).is_some_and(|it| it.replaced_by.is_some())

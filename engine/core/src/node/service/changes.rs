@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use piccolo_admin_api::changes::{Changes, MemberDetails, OUTAGE_AFTER};
-use piccolo_gossip::{Member, NodeReport, State};
+use piccolo_gossip::{Member, Report, State};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
@@ -40,12 +40,12 @@ impl ChangeTracker {
         &mut self,
         state: &NodeState,
         now: Moment,
-        reports: &BTreeMap<NodeId, &NodeReport>,
+        reports: &BTreeMap<NodeId, &Report>,
         has_unserved_slots: bool,
     ) {
         self.started_at.get_or_insert(now);
         self.observed_at = now;
-        let any = |test: fn(&NodeReport) -> bool| reports.values().any(|it| test(it));
+        let any = |test: fn(&Report) -> bool| reports.values().any(|it| test(it));
         let is_unserved = has_unserved_slots || any(|it| it.stranded > 0);
         self.unserved_since = is_unserved.then(|| self.unserved_since.unwrap_or(now));
         self.under_replicated_since =
@@ -78,7 +78,7 @@ impl ChangeTracker {
         &self,
         state: &NodeState,
         member: &Member,
-        reports: &BTreeMap<NodeId, &NodeReport>,
+        reports: &BTreeMap<NodeId, &Report>,
     ) -> bool {
         match member.state {
             State::Leaving if member.returns => true,
