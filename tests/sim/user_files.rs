@@ -1,6 +1,6 @@
 //! The files in which a node keeps the cluster's users and settings.
 
-use piccolo_core::users::{SharedUsers, UserTable, Vote};
+use piccolo_core::users::{SharedUsers, StoredTable, Vote};
 
 /// Their contents, which a real node replaces atomically.
 #[derive(Debug, Default)]
@@ -12,21 +12,18 @@ pub(crate) struct UserFiles {
 
 impl UserFiles {
     pub(crate) fn restore(&self, users: &SharedUsers) {
-        let decode = |bytes| UserTable::decode(bytes, &UserTable::default()).expect("a table");
-        users.restore(self.table.as_deref().map(decode).unwrap_or_default());
+        users.restore(decode(self.table.as_deref()));
         users.restore_vote(self.vote);
-        let empty = UserTable::for_settings();
-        let stored = self.settings.as_deref().map(|it| UserTable::decode(it, &empty));
-        users.settings.restore(stored.map_or(empty, |it| it.expect("a table")));
+        users.settings.restore(decode(self.settings.as_deref()));
     }
 
     pub(crate) fn store(&mut self, users: &SharedUsers) {
         if let Some((table, false)) = users.table_to_store() {
-            self.table = Some(table.encoded().to_vec());
+            self.table = Some(table.as_bytes().to_vec());
             users.on_stored(&table);
         }
         if let Some((table, false)) = users.settings.table_to_store() {
-            self.settings = Some(table.encoded().to_vec());
+            self.settings = Some(table.as_bytes().to_vec());
             users.settings.on_stored(&table);
         }
         if let Some((vote, false)) = users.vote_to_store() {
@@ -34,4 +31,8 @@ impl UserFiles {
             users.on_vote_stored(vote);
         }
     }
+}
+
+fn decode<T: StoredTable>(file: Option<&[u8]>) -> T {
+    file.map(|bytes| T::from_bytes(bytes).expect("a table")).unwrap_or_default()
 }

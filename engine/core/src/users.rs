@@ -33,8 +33,7 @@ use crate::register::{Replica, Table};
 pub(crate) use change::Change;
 pub use files::{AclFileRequest, UserFiles};
 pub(crate) use member_record::{MemberRecord, RecordChange, Stage};
-use public_table::AnyTable;
-pub use public_table::UserTable;
+pub use public_table::{SettingsTable, StoredTable, UserTable};
 pub use shared_settings::{ChangeRefused, SharedSettings};
 pub(crate) use stored_settings::{Assignment, ReadOnlySetting, SettingsChange, StoredSettings};
 use table::Outputs;
@@ -145,9 +144,9 @@ impl SharedUsers {
         self.cluster_name.get().map(String::as_str)
     }
 
-    /// The current users.
-    pub fn table(&self) -> Arc<UserTable> {
-        UserTable(AnyTable::Users(self.current())).into()
+    /// The number of users, including the default user.
+    pub fn count(&self) -> usize {
+        self.current().users().len()
     }
 
     pub(crate) fn current(&self) -> Arc<Table<Users>> {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use piccolo_cli::CliError;
 use piccolo_cli::output::bytes;
+use piccolo_core::users::{SettingsTable, UserTable};
 use piccolo_program::open_files;
 use piccolo_program::text::escaped;
 use piccolo_wal::backup::Backup;
@@ -52,16 +53,13 @@ pub(crate) fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliErr
     if let Some(damage) = backup.damage.take_if(|_| !up_to_damage) {
         return Err(failed(data_dir, damage));
     }
-    let mut tables = Vec::new();
-    for kind in [user_files::TableKind::Users, user_files::TableKind::Settings] {
-        let table = user_files::read_table(data_dir, kind);
-        tables.extend(table.map_err(|error| failed(data_dir, error.into()))?.map(|it| (kind, it)));
-    }
+    let unreadable = |error: std::io::Error| failed(data_dir, error.into());
+    let users: Option<UserTable> = user_files::read_table(data_dir).map_err(unreadable)?;
+    let settings: Option<SettingsTable> = user_files::read_table(data_dir).map_err(unreadable)?;
     let copied = FsDirectory::lock(target).and_then(|mut copy| {
         fill_or_clear(&mut copy, |copy| {
-            for (kind, table) in &tables {
-                user_files::write_table(target, *kind, table)?;
-            }
+            users.iter().try_for_each(|table| user_files::write_table(target, table))?;
+            settings.iter().try_for_each(|table| user_files::write_table(target, table))?;
             backup.copy(&mut source, copy)
         })
     });

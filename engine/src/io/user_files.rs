@@ -16,7 +16,9 @@ use std::time::Duration;
 use piccolo_cli::staged_file::StagedFile;
 use piccolo_command::acl::audit::AuditEvent;
 use piccolo_core::directives::RunningConfig;
-use piccolo_core::users::{SharedUsers, TABLE_BYTES_MAX, UserFiles, UserTable, Vote};
+use piccolo_core::users::{
+    SettingsTable, SharedUsers, StoredTable, TABLE_BYTES_MAX, UserFiles, UserTable, Vote,
+};
 use piccolo_program::audit;
 
 use super::error::NodeError;
@@ -32,28 +34,18 @@ const FILE_BYTES_MAX: u64 = 2 * TABLE_BYTES_MAX as u64;
 /// How often the thread retries a failed write, and looks for deleted or edited files.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A table in a node's directory.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum TableKind {
-    Users,
-    Settings,
+/// A table that has files in a node's directory.
+pub(crate) trait TableFiles: StoredTable {
+    /// The table's two copies.
+    const NAMES: [&str; 2];
 }
 
-impl TableKind {
-    /// The table's two copies.
-    fn file_names(self) -> [&'static str; 2] {
-        match self {
-            Self::Users => ["users", "users.copy"],
-            Self::Settings => ["settings", "settings.copy"],
-        }
-    }
+impl TableFiles for UserTable {
+    const NAMES: [&str; 2] = ["users", "users.copy"];
+}
 
-    fn initial_table(self) -> UserTable {
-        match self {
-            Self::Users => UserTable::default(),
-            Self::Settings => UserTable::for_settings(),
-        }
-    }
+impl TableFiles for SettingsTable {
+    const NAMES: [&str; 2] = ["settings", "settings.copy"];
 }
 
 /// The file thread. When it is dropped, it stores the latest table and ends.
@@ -77,9 +69,8 @@ pub(super) fn start(
         if redis_extras.is_some() {
             discard_tables(directory).map_err(failed)?;
         }
-        users.restore(read_table(directory, TableKind::Users).map_err(failed)?.unwrap_or_default());
-        let settings = read_table(directory, TableKind::Settings).map_err(failed)?;
-        users.settings.restore(settings.unwrap_or_else(UserTable::for_settings));
+        users.restore(read_table(directory).map_err(failed)?.unwrap_or_default());
+        users.settings.restore(read_table(directory).map_err(failed)?.unwrap_or_default());
         users.restore_vote(
             read(&directory.join(VOTE_FILE_NAME)).ok().and_then(|it| Vote::decode(&it)),
         );
@@ -132,11 +123,10 @@ impl Drop for UserFileThread {
 
 /// The table in a node's directory, if it has one. The second file stands in for a first one
 /// that is damaged or missing.
-pub(crate) fn read_table(directory: &Path, kind: TableKind) -> io::Result<Option<UserTable>> {
+pub(crate) fn read_table<T: TableFiles>(directory: &Path) -> io::Result<Option<T>> {
     let mut failure = None;
-    for name in kind.file_names() {
-        let decode =
-            |it: Vec<u8>| UserTable::decode(&it, &kind.initial_table()).map_err(io::Error::other);
+    for name in T::NAMES {
+        let decode = |it: Vec<u8>| T::from_bytes(&it).map_err(io::Error::other);
         match read(&directory.join(name)).and_then(decode) {
             Ok(table) => return Ok(Some(table)),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -150,18 +140,18 @@ pub(crate) fn read_table(directory: &Path, kind: TableKind) -> io::Result<Option
 }
 
 /// Durably replaces a table in a node's directory.
-pub(crate) fn write_table(directory: &Path, kind: TableKind, table: &UserTable) -> io::Result<()> {
-    kind.file_names().iter().try_for_each(|name| replace(&directory.join(name), table.encoded()))
+pub(crate) fn write_table<T: TableFiles>(directory: &Path, table: &T) -> io::Result<()> {
+    T::NAMES.iter().try_for_each(|name| replace(&directory.join(name), table.as_bytes()))
 }
 
 /// Redis takes its users and settings only from its configuration, so a removed directive must not
 /// live on in the directory. Only a standalone node may do this, since no peer counts its vote.
 /// `read-only` stays: a restart must not let writers back in after a move.
 fn discard_tables(directory: &Path) -> io::Result<()> {
-    let mut names = [&TableKind::Users.file_names()[..], &[VOTE_FILE_NAME]].concat();
-    match read_table(directory, TableKind::Settings)?.and_then(|it| it.reduced_to_read_only()) {
-        Some(kept) => write_table(directory, TableKind::Settings, &kept)?,
-        None => names.extend(TableKind::Settings.file_names()),
+    let mut names = [&UserTable::NAMES[..], &[VOTE_FILE_NAME]].concat();
+    match read_table(directory)?.as_ref().and_then(SettingsTable::with_only_read_only) {
+        Some(kept) => write_table(directory, &kept)?,
+        None => names.extend(SettingsTable::NAMES),
     }
     names.into_iter().try_for_each(|name| match fs::remove_file(directory.join(name)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -186,9 +176,8 @@ impl FileWriter {
         loop {
             let is_last = self.must_stop.load(Acquire);
             let must_rewrite = std::mem::take(&mut is_first);
-            let users =
-                self.store_table(TableKind::Users, must_rewrite).and_then(|()| self.store_vote());
-            let settings = self.store_table(TableKind::Settings, must_rewrite);
+            let users = self.store_users(must_rewrite);
+            let settings = self.store_settings(must_rewrite);
             let error =
                 users.err().map(|it| ("users", it)).or(settings.err().map(|it| ("settings", it)));
             if let Some((what, error)) = error.as_ref().filter(|_| !is_failing) {
@@ -212,20 +201,31 @@ impl FileWriter {
         }
     }
 
-    /// Writes the table if it has changed, or if a file was deleted.
-    fn store_table(&self, kind: TableKind, must_rewrite: bool) -> io::Result<()> {
+    fn store_users(&self, must_rewrite: bool) -> io::Result<()> {
+        if let Some(table) = self.store_table(self.users.table_to_store(), must_rewrite)? {
+            self.users.on_stored(&table);
+        }
+        self.store_vote()
+    }
+
+    fn store_settings(&self, must_rewrite: bool) -> io::Result<()> {
+        let settings = &self.users.settings;
+        if let Some(table) = self.store_table(settings.table_to_store(), must_rewrite)? {
+            settings.on_stored(&table);
+        }
+        Ok(())
+    }
+
+    /// Writes the table if it has changed, or if a file was deleted. Returns it in that case.
+    fn store_table<T: TableFiles>(
+        &self,
+        table: Option<(Arc<T>, bool)>,
+        must_rewrite: bool,
+    ) -> io::Result<Option<Arc<T>>> {
         let is_lost =
-            || must_rewrite || kind.file_names().iter().any(|it| !self.directory.join(it).exists());
-        let table = match kind {
-            TableKind::Users => self.users.table_to_store(),
-            TableKind::Settings => self.users.settings.table_to_store(),
-        };
+            || must_rewrite || T::NAMES.iter().any(|it| !self.directory.join(it).exists());
         let table = table.filter(|(_, is_stored)| !is_stored || is_lost());
-        let Some((table, _)) = table else { return Ok(()) };
-        write_table(&self.directory, kind, &table).map(|()| match kind {
-            TableKind::Users => self.users.on_stored(&table),
-            TableKind::Settings => self.users.settings.on_stored(&table),
-        })
+        table.map(|(table, _)| write_table(&self.directory, &*table).map(|()| table)).transpose()
     }
 
     /// Writes the vote if it has changed, or if its file was deleted.

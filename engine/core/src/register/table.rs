@@ -49,7 +49,7 @@ pub enum DecodeError {
 
 /// A register's value at one version.
 #[derive(Debug, Default)]
-pub(crate) struct Table<V> {
+pub struct Table<V> {
     /// The latest version of each recent proposer, in order. By it, a proposer that retries learns
     /// whether an earlier attempt has taken effect.
     pub(super) history: Vec<Version>,
@@ -68,6 +68,7 @@ impl<V> Deref for Table<V> {
     }
 }
 
+#[expect(private_bounds, reason = "other crates use only `StoredTable`")]
 impl<V: Value> Table<V> {
     /// A table that only this node has, and that any replicated one replaces.
     pub(crate) fn unreplicated(value: V) -> Self {

@@ -8,7 +8,7 @@ use piccolo_command::acl::file::{self, AclFile};
 use piccolo_command::acl::{Passwords, RuleDefaults, Sha256};
 
 use super::change::replace_users;
-use super::{AnyTable, Change, SharedUsers, UserTable, Users, Vote, lock};
+use super::{Change, SharedUsers, UserTable, Users, Vote, lock};
 use crate::directives::RunningConfig;
 use crate::register::{LARGE_CHANGES_MAX, Origin, Replica, Table, Value, Version};
 
@@ -76,9 +76,7 @@ impl SharedUsers {
     /// Sets the table that the node's directory has. From now on, a table is durable on this node
     /// only after [`Self::on_stored`].
     pub fn restore(&self, table: UserTable) {
-        if let AnyTable::Users(table) = table.0 {
-            self.with_replica(|replica| replica.restore(table));
-        }
+        self.with_replica(|replica| replica.restore(table.into()));
     }
 
     /// Sets the vote from the node's directory, after [`Self::restore`]. From now on, the node's
@@ -106,8 +104,7 @@ impl SharedUsers {
 impl SharedUsers {
     /// The table that belongs in the node's directory, if any, and whether it is stored already.
     pub fn table_to_store(&self) -> Option<(Arc<UserTable>, bool)> {
-        let (table, is_stored) = lock(&self.replica).table_to_store()?;
-        Some((UserTable(AnyTable::Users(table)).into(), is_stored))
+        lock(&self.replica).table_to_store()
     }
 
     /// Reports that `table` is durable.

@@ -1,76 +1,40 @@
-//! The type through which other crates read and store the table of either register.
-
-use std::sync::Arc;
-
-use piccolo_command::acl::User;
+//! What other crates need to store the table of either register.
 
 use super::{DecodeError, StoredSettings, Users};
-use crate::register::{Table, Version};
+use crate::register::{Table, Value};
 
-/// A handle to all users of a cluster at one version, or to its stored settings.
-#[derive(Debug)]
-pub struct UserTable(pub(super) AnyTable);
+/// All users of a cluster at one version.
+pub type UserTable = Table<Users>;
 
-#[derive(Debug)]
-pub(super) enum AnyTable {
-    Users(Arc<Table<Users>>),
-    Settings(Arc<Table<StoredSettings>>),
-}
+/// The stored settings of a cluster at one version.
+pub type SettingsTable = Table<StoredSettings>;
 
-impl Default for UserTable {
-    fn default() -> Self {
-        Self(AnyTable::Users(Arc::default()))
-    }
-}
-
-impl UserTable {
-    /// The settings table of a cluster that has stored no setting.
-    pub fn for_settings() -> Self {
-        Self(AnyTable::Settings(Arc::default()))
-    }
-
-    /// A settings table with only the last change of `read-only`; `None` if there was none.
-    pub fn reduced_to_read_only(&self) -> Option<Self> {
-        let AnyTable::Settings(table) = &self.0 else { return None };
-        Some(Self(AnyTable::Settings(table.with_value(table.reduced_to_read_only()?).into())))
-    }
-
-    /// The user of this name.
-    pub fn user(&self, name: &[u8]) -> Option<&Arc<User>> {
-        if let AnyTable::Users(table) = &self.0 { table.user(name) } else { None }
-    }
-
-    /// All users, sorted by name.
-    pub fn users(&self) -> impl ExactSizeIterator<Item = &Arc<User>> {
-        let all = if let AnyTable::Users(it) = &self.0 { it.users().collect() } else { Vec::new() };
-        all.into_iter()
-    }
-
+/// A table in a node's directory. The default is that of a cluster that has made no change.
+pub trait StoredTable: Default {
     /// The table as nodes store and exchange it.
-    pub fn encoded(&self) -> &[u8] {
-        match &self.0 {
-            AnyTable::Users(table) => table.encoded(),
-            AnyTable::Settings(table) => table.encoded(),
-        }
-    }
+    fn as_bytes(&self) -> &[u8];
 
-    /// The inverse of [`Self::encoded`]. Users that are the same in `known` are not parsed again.
-    /// The bytes must be a settings table if and only if `known` is one.
+    /// The inverse of [`Self::as_bytes`].
     ///
     /// # Errors
     ///
-    /// The bytes are damaged, or from a later version.
-    pub fn decode(bytes: &[u8], known: &Self) -> Result<Self, DecodeError> {
-        Ok(Self(match &known.0 {
-            AnyTable::Users(known) => AnyTable::Users(Table::decode(bytes, known)?.into()),
-            AnyTable::Settings(known) => AnyTable::Settings(Table::decode(bytes, known)?.into()),
-        }))
+    /// The bytes are damaged, of the other register, or from a later version.
+    fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError>;
+}
+
+impl<V: Value> StoredTable for Table<V> {
+    fn as_bytes(&self) -> &[u8] {
+        self.encoded()
     }
 
-    pub(super) fn version(&self) -> Version {
-        match &self.0 {
-            AnyTable::Users(table) => table.version(),
-            AnyTable::Settings(table) => table.version(),
-        }
+    fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
+        Self::decode(bytes, &Self::default())
+    }
+}
+
+impl SettingsTable {
+    /// A table with only the last change of `read-only`; `None` if there was none.
+    pub fn with_only_read_only(&self) -> Option<Self> {
+        Some(self.with_value(self.reduced_to_read_only()?))
     }
 }

@@ -11,7 +11,7 @@ use piccolo_admin_api::settings::{ChangeStatus, SettingStatus, SettingsReply};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
-use super::{AnyTable, Assignment, SettingsChange, StoredSettings, UserTable, lock};
+use super::{Assignment, SettingsChange, SettingsTable, StoredSettings, lock};
 use crate::register::{Origin, Replica, Table, Version, Voters};
 use crate::shard::Setting;
 use crate::shard::compared::Codes;
@@ -199,21 +199,18 @@ impl SharedSettings {
 
 /// For the file thread.
 impl SharedSettings {
-    /// Sets the table that the node's directory has, or else [`UserTable::for_settings`].
-    pub fn restore(&self, table: UserTable) {
-        if let AnyTable::Settings(table) = table.0 {
-            self.with_replica(|replica| replica.restore(table));
-        }
+    /// Sets the table that the node's directory has, or else the default.
+    pub fn restore(&self, table: SettingsTable) {
+        self.with_replica(|replica| replica.restore(table.into()));
     }
 
     /// The table that belongs in the node's directory, if any, and whether it is stored already.
-    pub fn table_to_store(&self) -> Option<(Arc<UserTable>, bool)> {
-        let (table, is_stored) = lock(&self.state).replica.table_to_store()?;
-        Some((UserTable(AnyTable::Settings(table)).into(), is_stored))
+    pub fn table_to_store(&self) -> Option<(Arc<SettingsTable>, bool)> {
+        lock(&self.state).replica.table_to_store()
     }
 
     /// Reports that `table` is durable.
-    pub fn on_stored(&self, table: &UserTable) {
+    pub fn on_stored(&self, table: &SettingsTable) {
         lock(&self.state).replica.stored_version = Some(table.version());
     }
 }

@@ -20,7 +20,7 @@ const TEAMS_KEY: &str = "teams:";
 /// The settings by name, the [records of members](MemberRecord), and the members' teams. Entries of
 /// a later version are kept, although this one ignores them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StoredSettings(BTreeMap<String, Entry>);
+pub struct StoredSettings(BTreeMap<String, Entry>);
 
 #[derive(Clone, Debug, Default)]
 struct Entry {

@@ -44,7 +44,7 @@ pub(crate) struct Outputs {
 
 /// All users of a cluster. The default user is always among them.
 #[derive(Clone, Debug)]
-pub(crate) struct Users {
+pub struct Users {
     pub(super) files: FileHistory,
     entries: BTreeMap<Arc<[u8]>, Arc<Entry>>,
 }

@@ -620,7 +620,7 @@ fn add_user_metrics(shards: &[SharedCounters], out: &mut Families) {
     use DenialReason::{Auth, Channel, Command, Key};
     let Some(users) = shards.first().map(SharedCounters::users) else { return };
     out.gauge("piccolo_acl_users", "ACL users, including the default user.")
-        .set(users.table().users().len() as u64);
+        .set(users.count() as u64);
     let count = |reason: DenialReason| (reason.name(), users.audit.log().count(reason));
     out.counter("piccolo_acl_denied_total", "Failed logins and refused commands.")
         .set_by("reason", [Auth, Command, Key, Channel].map(count));
