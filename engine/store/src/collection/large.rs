@@ -90,10 +90,12 @@ impl LargeCollection {
         self.stream.as_ref().map_or(0, |it| it.bytes_saved(&self.elements))
     }
 
-    /// The elements, or a [copy](StreamState::uncompressed) of a stream's.
+    /// The elements, for the methods that lend whole ones. A stream's are compressed, so a stream
+    /// has [methods of its own](super::stream).
     #[inline]
     pub(super) fn uncompressed_elements(&self) -> &Sequence {
-        self.stream.as_ref().map_or(&self.elements, |it| it.uncompressed(&self.elements))
+        assert!(self.stream.is_none(), "a large stream cannot lend its elements");
+        &self.elements
     }
 
     /// A copy of the counters on which scan cursors depend, to restore after an undo.

@@ -1,10 +1,7 @@
 //! Changes and scans a large stream.
 
-use std::sync::OnceLock;
-
 use super::{StreamItem, StreamView};
 use crate::collection::operation::Operation;
-use crate::collection::page::Order;
 use crate::collection::sequence::Sequence;
 
 /// The number of places in each *section* of a stream: the elements whose names have the same first
@@ -22,7 +19,6 @@ pub(in crate::collection) struct StreamState {
     pub removals_by_section: Box<[u64]>,
     /// The length of all names and values.
     pub uncompressed_bytes: usize,
-    uncompressed: OnceLock<Box<Sequence>>,
 }
 
 impl StreamState {
@@ -39,7 +35,6 @@ impl StreamState {
     /// Applies an operation whose indices are within bounds.
     #[inline(never)]
     pub(in crate::collection) fn apply(&mut self, items: &mut Sequence, operation: Operation<'_>) {
-        self.uncompressed.take();
         match operation {
             Operation::Set(element) => items.set_item(element, &mut self.uncompressed_bytes),
             Operation::Remove(name) => {
@@ -65,19 +60,6 @@ impl StreamState {
             // The others are for hashes and lists.
             _ => {}
         }
-    }
-
-    /// An uncompressed copy, which lasts until the next change and is not counted as memory. It
-    /// serves the methods that lend whole elements; a node calls none of them on a stream.
-    #[cold]
-    pub(in crate::collection) fn uncompressed(&self, items: &Sequence) -> &Sequence {
-        self.uncompressed.get_or_init(|| {
-            let (mut copy, mut buffer) = (Box::new(Sequence::new(Order::Name)), Vec::new());
-            for item in view(items).items_from(b"") {
-                copy.remove_and_insert(None, Some(item.to_element(&mut buffer)));
-            }
-            copy
-        })
     }
 
     /// Visits the elements from the index `first`, until `visit` returns false. Returns the next
