@@ -54,6 +54,9 @@ pub(super) struct Demand {
     count: usize,
 }
 
+/// A blocked client may be waiting for one of the attempt's keys.
+struct CannotTell;
+
 impl Demand {
     /// Adds a key's state after a member, without any pops. A sorted set need not grow then:
     /// each member may add the same element, as those of BullMQ do.
@@ -130,10 +133,8 @@ impl Participant<'_> {
         if self.serve_woken_clients(id).is_none() {
             return Some(Unserved::UntilCommit);
         }
-        match self.find_filled_key(id) {
-            Ok(key) => Some(Unserved::UntilWoken(key)),
-            Err(is_servable) => is_servable.then_some(Unserved::UntilCommit),
-        }
+        self.find_filled_key(id)
+            .map_or(Some(Unserved::UntilCommit), |it| it.map(Unserved::UntilWoken))
     }
 
     /// The same for the clients that are woken already. `None` if one cannot pop yet. It also
@@ -248,31 +249,31 @@ impl Participant<'_> {
                 })
     }
 
-    /// Without such a key, returns whether a blocked client can be served: in doubt, true.
-    fn find_filled_key(&mut self, id: AttemptId) -> Result<FilledKey, bool> {
+    /// A key that the attempt has filled, and for which a blocked client waits.
+    fn find_filled_key(&mut self, id: AttemptId) -> Result<Option<FilledKey>, CannotTell> {
         if !self.is_executing(id) {
-            return Err(true);
+            return Err(CannotTell);
         }
         let Self { ref mut replicas, slot, slot_index, .. } = *self;
         let locks = Locks::of_mut(&mut replicas.local_slots[slot_index].transition_state);
-        let holder = locks.and_then(|locks| locks.holder(id)).ok_or(true)?;
+        let holder = locks.and_then(|locks| locks.holder(id)).ok_or(CannotTell)?;
         let standing = replicas.observers.standing.iter();
         let awaited = standing
             .flat_map(|standing| standing.waiters.keys_of_holding_waiters(keys_of_slot(slot)));
         let awaited: Vec<_> = awaited.take(AWAITED_KEYS_MAX + 1).collect();
         match awaited.len() {
-            0 => return Err(false),
+            0 => return Ok(None),
             1..=AWAITED_KEYS_MAX => {}
-            _ => return Err(true),
+            _ => return Err(CannotTell),
         }
         let changed = awaited.iter().filter(|key| holder.writes.may_change(key.key));
         let changed: Vec<_> = changed.map(|key| (key.id, key.key.to_vec(), key.awaited)).collect();
         for (key_id, key, awaited) in changed {
-            if let length @ 1.. = self.length_of(id, key_id.1, &key, awaited).ok_or(true)? {
-                return Ok(FilledKey { id: key_id, key, awaited, length: length as usize });
+            if let length @ 1.. = self.length_of(id, key_id.1, &key, awaited).ok_or(CannotTell)? {
+                return Ok(Some(FilledKey { id: key_id, key, awaited, length: length as usize }));
             }
         }
-        Err(false)
+        Ok(None)
     }
 
     /// `None` for a stream, since even its deletion can end a wait.
