@@ -84,12 +84,6 @@ impl ReplyErrorKind {
                 .map_or(Self::Other, |(_, kind)| *kind),
         })
     }
-
-    /// Whether the request was refused before its slot executed any of it.
-    pub fn is_refusal(self) -> bool {
-        use ReplyErrorKind::{Busy, ClusterDown, Disk, RequestTooLong, UpgradeNeeded};
-        matches!(self, ClusterDown | Busy | Disk | UpgradeNeeded | RequestTooLong)
-    }
 }
 
 /// The errors that have only the generic code `ERR`. They are matched by their full text.

@@ -99,9 +99,9 @@ impl Command {
         lacking != 0 && lacking & self.requires() != 0
     }
 
-    /// Whether this is HEXPIRE or a related command.
-    pub fn uses_field_expiry(&self) -> bool {
-        field_expiry::ROWS.iter().any(|row| row.command.name == self.name)
+    /// HEXPIRE and the related commands.
+    pub fn of_field_expiry() -> impl Iterator<Item = &'static Self> {
+        field_expiry::ROWS.iter().filter_map(|row| crate::find(row.command.name.as_bytes()))
     }
 
     /// What the client's shard does for a command of Pub/Sub or client tracking, or for

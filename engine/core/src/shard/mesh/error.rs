@@ -131,7 +131,7 @@ mod tests {
         let lengths = [ReplyDropped, E::RequestTooLong(1), E::ReplyTooLong(1)];
         for error in [&unserved[..], &[E::MemberLacksFeature], &lengths].concat() {
             assert_eq!(Cause::decode(&error.reply()), Failure::from(error).cause, "{error}");
-            let is_refusal = ReplyErrorKind::of(&error.reply()).unwrap().is_refusal();
+            let is_refusal = matches!(Failure::from(error).cause, Cause::Refused(_));
             assert_eq!(is_refusal, error.to_string().contains("Nothing was changed"), "{error}");
         }
     }

@@ -164,7 +164,7 @@ impl ServerCommandCall<'_> {
 fn is_field_expiry_in_use(context: &Context) -> bool {
     publish_counters(context);
     let calls = |number| sum_over_shards(context, |it| it.calls.get(number, CallResult::Ok));
-    command::lookup::all_with_subcommands().any(|it| it.uses_field_expiry() && calls(it.number) > 0)
+    command::Command::of_field_expiry().any(|it| calls(it.number) > 0)
 }
 
 /// Publishes this shard's counters, then sums the resettable counters over all shards.
