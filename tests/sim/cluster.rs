@@ -12,8 +12,8 @@ use piccolo_admin_api::status::ReactorCounts;
 use piccolo_core::admin_status::{self, RouteTable};
 use piccolo_core::node::{Node, NodeConfig, NodeOutput, Persistence, TickInput};
 use piccolo_core::shard::{
-    Acks, Atomicity, ConnectionId, LeaderPlacement, MeshBatch, PipelineOrder, Shard, ShardBuilder,
-    ShardConfig, SharedCounters, StartupSettings,
+    Acks, Atomicity, ConnectionId, DEADLINE, DEFAULT_SCRUB_BYTES_PER_SECOND, DerivedLimits,
+    LeaderPlacement, MeshBatch, PipelineOrder, Shard, ShardConfig, SharedCounters, StartupSettings,
 };
 use piccolo_core::simulation::Switches;
 use piccolo_gossip::{Config, Gossip, Keys, Me, Start, WorkerName};
@@ -105,6 +105,10 @@ pub struct Host {
     pub atomicity: Atomicity,
     /// The `--pipeline-order` of its next process.
     pub pipeline_order: PipelineOrder,
+    /// How long a command waits for the leader of its slot.
+    pub leader_wait: Duration,
+    /// `--scrub-bytes-per-second`.
+    pub scrub_bytes_per_second: u64,
 }
 
 impl Host {
@@ -142,26 +146,12 @@ impl Host {
             event_classes: "",
             atomicity: Atomicity::default(),
             pipeline_order: PipelineOrder::default(),
+            leader_wait: DEADLINE,
+            scrub_bytes_per_second: DEFAULT_SCRUB_BYTES_PER_SECOND,
         }
     }
 
     fn build_shards(&self, me: NodeId, shared: &Arc<[SharedCounters]>, now: Now) -> Vec<Shard> {
-        let ((memory_max, policy), acks) = (self.memory, self.acks);
-        let config =
-            ShardConfig { memory_max, policy, acks, ..ShardConfig::new(0, me, shared.clone()) };
-        let mut builder = ShardBuilder::new(config);
-        builder.keys.clone_from(&self.keys);
-        builder.compatible_with = self.compatible_with;
-        builder.switches = self.switches;
-        builder.hidden_features =
-            Some(self.unknown_features).filter(|it| *it != 0 || self.sends_unreadable_requests);
-        if self.is_in_container {
-            builder.container_bytes = Some(CONTAINER_BYTES as u64);
-            builder.derived_limits =
-                (memory_max == 0).then_some((CONTAINER_BYTES / 8, CONTAINER_BYTES / 8));
-        }
-        let wal = self.drive.as_ref().and_then(|drive| drive.wal_for(self.shards));
-        let wal = wal.as_ref().map(|(settings, loader)| (settings, loader));
         let mut settings = StartupSettings::default();
         for (name, value) in [
             ("atomicity", self.atomicity.to_string()),
@@ -171,15 +161,30 @@ impl Host {
         ] {
             settings.add(row(name).expect("a row"), &value).expect("a value");
         }
-        let mut shards: Vec<_> = (0..self.shards).map(|it| builder.build(it, wal, now)).collect();
-        for shard in &mut shards {
-            shard.apply_settings(&settings);
-            if !self.event_classes.is_empty() {
-                let classes = EventClasses::parse(self.event_classes.as_bytes()).expect("classes");
-                shard.set_initial_event_classes(classes, now.wall);
-            }
-        }
-        shards
+        let (memory_max, policy) = self.memory;
+        let buffer_bytes = CONTAINER_BYTES / 8;
+        let limits = DerivedLimits { client_bytes: buffer_bytes, command_bytes: buffer_bytes };
+        let classes = EventClasses::parse(self.event_classes.as_bytes()).expect("classes");
+        let has_hidden_features = self.unknown_features != 0 || self.sends_unreadable_requests;
+        let config = ShardConfig {
+            keys: self.keys.clone(),
+            memory_max,
+            policy,
+            container_bytes: self.is_in_container.then_some(CONTAINER_BYTES as u64),
+            derived_limits: (self.is_in_container && memory_max == 0).then_some(limits),
+            acks: self.acks,
+            wal: self.drive.as_ref().and_then(|drive| drive.wal_for(self.shards)),
+            leader_wait: self.leader_wait,
+            scrub_bytes_per_second: self.scrub_bytes_per_second,
+            compatible_with: self.compatible_with,
+            settings,
+            event_classes: (!self.event_classes.is_empty()).then_some((classes, now.wall)),
+            hidden_features: has_hidden_features.then_some(self.unknown_features),
+            switches: self.switches,
+            ..ShardConfig::new(0, me, shared.clone())
+        };
+        let build = |index| Shard::new(&ShardConfig { index, ..config.clone() }, now);
+        (0..self.shards).map(build).collect()
     }
 
     /// When a shard can run again, or with `None`, when any shard can.
@@ -286,6 +291,13 @@ pub struct ShardThread {
 }
 
 impl Instance {
+    /// Changes a setting that the table of settings declares for the shards.
+    pub fn change_setting(&mut self, name: &str, value: &str) {
+        let mut settings = StartupSettings::default();
+        settings.add(row(name).expect("a row"), value).expect("a value");
+        self.shards.iter_mut().for_each(|it| it.shard.apply_settings(&settings));
+    }
+
     /// Starts a process.
     pub fn new(time: &mut Timeline, host: &Host, start_mode: &StartMode) -> Self {
         let random = NodeId(time.rng.random::<u128>() | 1);

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use piccolo_core::node::Persistence;
-use piccolo_core::shard::{ShardBuilder, SharedCounters};
+use piccolo_core::shard::{Shard, SharedCounters, WalConfig};
 use piccolo_core::stats::durations::Durations;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
@@ -83,10 +83,10 @@ impl Drive {
     }
 
     /// What the shards of a new process need to use the WAL, if it has their keys.
-    pub(crate) fn wal_for(&self, shards: u16) -> Option<(DiskSettings, WalLoader<Disk>)> {
+    pub(crate) fn wal_for(&self, shards: u16) -> Option<WalConfig> {
         let mut loader = (self.persistence == Persistence::Keys).then(|| self.opening())?;
         loader.segment_bytes = self.segment_bytes.unwrap_or(UNSYNCED_BYTES_MAX * u64::from(shards));
-        Some((DiskSettings { path: "simulated".into(), sync: self.sync }, loader))
+        Some(WalConfig::of(DiskSettings { path: "simulated".into(), sync: self.sync }, &loader))
     }
 }
 
@@ -132,7 +132,7 @@ impl Instance {
             self.node.on_votes_stored(self.clock(now).moment);
         }
         self.node.resume(opening.roster(), opening.has_entries(), self.clock(now).moment);
-        let mut splitter = ShardBuilder::replay_splitter(self.shards.len() as u16);
+        let mut splitter = Shard::replay_splitter(self.shards.len() as u16);
         let logged =
             if drive.persistence == Persistence::Keys { &mut self.shards[..] } else { &mut [] };
         while let Some((shard, mut lot)) =

@@ -12,8 +12,6 @@ use std::ops::RangeInclusive;
 pub use auctions::AuctionStep;
 use auctions::Auctions;
 pub use counts::ReadCounts;
-use piccolo_admin_api::settings::row;
-use piccolo_core::shard::StartupSettings;
 use piccolo_schema::time::Moment;
 pub use registers::CallId;
 use registers::{REGISTER_COUNT, Registers};
@@ -87,10 +85,7 @@ impl World {
             return;
         }
         let Some(instance) = &mut self.hosts[host].instance else { return };
-        let value = if is_on { "yes" } else { "no" };
-        let mut settings = StartupSettings::default();
-        settings.add(row("local-reads").expect("a row"), value).expect("a value");
-        instance.shards.iter_mut().for_each(|it| it.shard.apply_settings(&settings));
+        instance.change_setting("local-reads", if is_on { "yes" } else { "no" });
         let id = instance.id;
         (0..instance.shards.len()).for_each(|shard| self.schedule_turn(id, shard));
     }

@@ -3,10 +3,11 @@
 use std::io::Write as _;
 use std::time::Duration;
 
-use piccolo_core::shard::{ConnectionId, Control, ListenerKind, Shard, ShardConfig};
+use piccolo_core::shard::{ConnectionId, Control, ListenerKind, Shard, ShardConfig, WalConfig};
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
-use piccolo_wal::{DiskSettings, DiskStatus, SyncPolicy};
+use piccolo_wal::{DiskSettings, DiskStatus, StoredVotes, SyncPolicy};
 
 /// A single-node, single-shard cluster with one client. Its seeds are fixed, so the same input
 /// costs the same instructions.
@@ -19,12 +20,16 @@ pub(crate) struct BenchShard {
 
 impl BenchShard {
     /// The shard leads every slot and is empty. Its disk, if any, fsyncs each WAL block at once.
-    pub(crate) fn new(disk: Option<SyncPolicy>) -> Self {
-        let (mut shard, cluster) =
-            (Shard::new(ShardConfig::single_shard(NodeId(1)), now(0)), ClusterId(7));
-        if let Some(sync) = disk {
-            shard.enable_wal(&DiskSettings { path: "data".into(), sync }, cluster, usize::MAX);
-        }
+    pub(crate) fn new(disk: Option<SyncPolicy>, locator: Locator) -> Self {
+        let cluster = ClusterId(7);
+        let wal = disk.map(|sync| WalConfig {
+            settings: DiskSettings { path: "data".into(), sync },
+            cluster,
+            unsynced_bytes_max: 1 << 40,
+            votes: StoredVotes::None,
+        });
+        let config = ShardConfig { wal, locator, ..ShardConfig::single_shard(NodeId(1)) };
+        let mut shard = Shard::new(&config, now(0));
         shard.control(Control::Enter { cluster, create: true });
         let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
         Self { shard, client, microseconds: 0 }

@@ -20,7 +20,7 @@ impl BenchPair {
         let shared: Arc<[SharedCounters]> = [(); 2].map(|()| SharedCounters::default()).into();
         let mut shards = [0, 1].map(|index| {
             let config = ShardConfig::new(index, NodeId(1), shared.clone());
-            let mut shard = Shard::new(config, Now::default());
+            let mut shard = Shard::new(&config, Now::default());
             shard.control(Control::Enter { cluster: ClusterId(7), create: true });
             shard
         });

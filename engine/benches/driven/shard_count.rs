@@ -36,10 +36,8 @@ fn main() {
     let args: Vec<String> = args.collect();
     let (turns, cases) = args.split_first().expect(USAGE);
     let turns: u64 = turns.parse().expect(USAGE);
-    let mut node = BenchShard::new(disk);
-    if has_groups {
-        node.shard.set_locator(LocatorRequest::default().with_defaults());
-    }
+    let locator = has_groups.then(|| LocatorRequest::default().with_defaults());
+    let mut node = BenchShard::new(disk, locator.unwrap_or_default());
     if has_user {
         node.turn(b"PING\r\nACL SETUSER u on nopass +@all ~key:*\r\nAUTH u any\r\n");
     }

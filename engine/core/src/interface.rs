@@ -33,6 +33,11 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// The view of a shard that has no node, as in tests.
+    pub fn of_members(members: Members) -> Self {
+        Self { members: members.into(), ..Self::default() }
+    }
+
     /// The most direct links that a node with this many shards has: each shard on either side
     /// opens two.
     pub fn link_count(&self, shards: u16) -> u64 {

@@ -23,8 +23,8 @@
 //!
 //! A lower part never calls a higher one. It queues events, which the shard dispatches upward.
 
-mod builder;
 mod clients;
+mod config;
 mod context;
 mod env;
 pub(crate) mod features;
@@ -38,6 +38,7 @@ mod replicas;
 pub(crate) mod runtime;
 mod server_commands;
 mod slots;
+mod startup;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -49,9 +50,9 @@ pub use crate::stats::calls::{CallResult, SharedCalls};
 pub use crate::stats::counters::{Proto, SharedCounters};
 pub use crate::stats::durations::{BOUNDS_MICROSECONDS, Path, SharedDurations};
 pub use crate::stats::gauge::Gauge;
-pub use builder::ShardBuilder;
 pub use clients::session::{ListenerKind, NewClient};
-pub use context::control::{Action, Control, ShardConfig};
+pub use config::{DerivedLimits, ShardConfig, WalConfig};
+pub use context::control::{Action, Control};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
 pub use context::settings::PlacementMode;
 pub use context::settings::redis::RedisSettings;
@@ -69,7 +70,6 @@ pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
 pub use peers::affinity::MovedLink;
 pub use piccolo_command::script::timer::ScriptTime;
 pub use probe::{Probe, SlotProbe};
-pub use replicas::change_feed::{ChangeListener, Delta, SlotChange};
 pub(crate) use replicas::eviction::STAYS_FULL_ABOVE_PERCENT;
 pub use slots::siblings::{NoSiblings, Sibling, Siblings};
 pub use transport::ConnectionId;
@@ -78,29 +78,21 @@ pub use turn::busy::BusyResponder;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use piccolo_schema::ids::ClusterId;
-use piccolo_schema::locator::Locator;
 use piccolo_schema::slot_message::Route;
-use piccolo_schema::time::{Moment, Now, UnixMillis};
-use piccolo_store::KeyHasher;
-use piccolo_store::keyspace::EventClasses;
+use piccolo_schema::time::{Moment, Now};
 use piccolo_store::records::NotARecord;
 use piccolo_wal::message::{Block, DiskStatus, ReplayBatch};
-use piccolo_wal::replay::Replay;
-use piccolo_wal::wal_buffer::WalBuffer;
-use piccolo_wal::{DiskSettings, StoredVotes};
+use piccolo_wal::replay::{Replay, Splitter};
 
 use crate::interface::{ClusterView, Conditions};
 use crate::stats::work::WorkTotals;
 use clients::Clients;
 use clients::batch::Batch;
-use clients::lending::Loan;
-use context::Context;
 use env::ShardEnv;
 use inbound::{InboundBuffers, InboundHandler};
 use maintenance::Maintenance;
 use replicas::Replicas;
-use replicas::wal::WalState;
+use replicas::partition::SlotPartition;
 use server_commands::ServerCommands;
 use slots::Slots;
 use transport::ClientOrPeer;
@@ -144,122 +136,11 @@ pub struct Shard {
 
 /// Configuration.
 impl Shard {
-    /// Creates a shard that belongs to no cluster yet.
-    pub fn new(config: ShardConfig, now: Now) -> Self {
-        let mut context = Context::new(config, now);
-        let slots = Slots::new(&context);
-        // Until the first count, the node must not assume that all routes are known.
-        context.report.unrouted_slots = slots.local_slots.len() as u64;
-        context.publish_report();
-        Self {
-            server_commands: ServerCommands::default(),
-            clients: Clients::new(&context),
-            maintenance: Maintenance::new(now.moment),
-            slots,
-            env: ShardEnv::new(context),
-            command_batch: None,
-            inbound_buffers: InboundBuffers::default(),
-            last_tick: now.moment,
-            tick_deadline: now.moment + context::TICK_INTERVAL,
-            activity_at_last_tick: (0, 0),
-        }
-    }
-
-    /// Sets the client listener settings. The default is [`ListenerSettings::default`].
-    pub fn set_listener_settings(&mut self, listener_settings: ListenerSettings) {
-        self.env.context.settings.listeners = listener_settings;
-        self.env.context.set_clients_max(listener_settings.clients_max);
-        self.env.context.update_node_password();
-    }
-
-    /// Sets the rate at which the whole node scrubs the slots that it leads; 0 for off.
-    pub fn set_scrub_rate(&mut self, bytes_per_second: u64) {
-        self.maintenance.scrub.bytes_per_second = bytes_per_second;
-    }
-
-    /// Sets the fields that the table of settings declares.
+    /// Changes the fields that the table of settings declares.
     pub fn apply_settings(&mut self, settings: &StartupSettings) {
         settings.0.iter().for_each(|setting| self.env.context.change_setting(setting));
         self.env.context.publish_protected_mode();
         self.clients.on_settings_changed(&mut self.slots, &self.env);
-    }
-
-    /// Sets which commands run as transactions across slots. The default is [`Atomicity::Multi`].
-    pub fn set_atomicity(&mut self, atomicity: Atomicity) {
-        self.env.context.settings.atomicity = atomicity;
-    }
-
-    /// Sets the order of pipelines for clients that connect from now on.
-    pub fn set_pipeline_order(&mut self, order: PipelineOrder) {
-        self.env.context.settings.pipeline_order = order;
-    }
-
-    /// Sets the master names for Sentinel clients. The default is [`DEFAULT_SENTINEL_NAME`].
-    pub fn set_sentinel_names(&mut self, names: &[String]) {
-        self.env.context.settings.sentinel_names = names.iter().cloned().collect();
-    }
-
-    /// Sets the host names of the client port and the cluster port for the RESP replies of all
-    /// nodes, which otherwise have IP addresses. Call it before the shard learns of any member.
-    pub fn set_host_names(&mut self, client: Option<String>, cluster: Option<String>) {
-        let endpoints = &mut self.env.context.settings.endpoints;
-        (endpoints.client_host, endpoints.cluster_host) = (client, cluster);
-    }
-
-    /// Sets the Sentinel port that all nodes report for this node. Call it before the shard learns
-    /// of any member.
-    pub fn set_sentinel_port(&mut self, port: Option<std::num::NonZeroU16>) {
-        self.env.context.settings.endpoints.sentinel_port = port;
-    }
-
-    /// Sets Redis' `databases`. Only a standalone node may have this limit.
-    pub fn set_database_count(&mut self, count: Option<std::num::NonZeroU8>) {
-        let locator = &mut self.env.context.locator;
-        *locator = locator.clone().with_database_count(count);
-        self.env.context.update_command_settings();
-    }
-
-    /// Makes the commands about settings and files answer for the Redis that this node replaces.
-    pub fn set_redis_settings(&mut self, settings: RedisSettings) {
-        let values =
-            ["appendfsync", "appendonly", "maxmemory-policy"].into_iter().filter_map(|name| {
-                Setting::of_directive(name.as_bytes(), settings.directives().get(name)?.as_bytes())
-            });
-        self.apply_settings(&StartupSettings(values.collect()));
-        self.env.context.settings.redis = Some(settings);
-    }
-
-    /// Sets `notify-keyspace-events` until a CONFIG SET, or until a node starts later with its own
-    /// value. `started_at` must be the same for all shards of the node.
-    pub fn set_initial_event_classes(&mut self, classes: EventClasses, started_at: UnixMillis) {
-        let (messaging, mut io) = self.clients.messaging_with_io(&mut self.slots, &mut self.env);
-        messaging.event_setting.set_initial(&mut io, classes, started_at);
-    }
-
-    /// Sets how long a command waits for the leader of its slot. The default is [`DEADLINE`].
-    pub fn set_leader_wait(&mut self, wait: std::time::Duration) {
-        self.clients.forwarder.set_leader_wait(wait);
-        self.slots.leader_wait = wait;
-        self.env.context.users.wait_max = Some(wait);
-    }
-
-    /// Declares that the memory limit is a default, which rises to the data that replay finds.
-    pub fn mark_memory_limit_as_derived(&mut self) {
-        self.env.context.memory.derived = Some(context::derived_limit::DerivedLimit::default());
-    }
-
-    /// Sets the memory of the node's container, to warn of a later `maxmemory` that cannot fit.
-    pub fn set_container_bytes(&mut self, bytes: Option<u64>) {
-        self.env.context.memory.container_bytes = bytes;
-    }
-
-    /// Sets the node's budget for clients to `client_bytes`, and lowers its limits on partly
-    /// received and on unanswered commands to `command_bytes` each.
-    pub fn limit_buffers(&mut self, client_bytes: usize, command_bytes: usize) {
-        let shard_bytes = command_bytes / usize::from(self.env.context.shards);
-        self.clients.connections.budget.bytes_max_override = Some(client_bytes);
-        self.clients.backpressure.limit_partial_commands(shard_bytes);
-        self.clients.forwarder.limit_request_bytes(shard_bytes);
     }
 
     /// Frees what only saves time: the backlogs for followers that lag, and the allocator's free
@@ -273,49 +154,9 @@ impl Shard {
         piccolo_store::allocator::release_free_memory();
     }
 
-    /// Sets the time limit of scripts and their clock. The default is [`ScriptTime::default`].
-    pub fn set_script_time(&mut self, time: ScriptTime) {
-        self.slots.scripts.timer.time_limit = time;
-        self.env.context.settings.script_time_max = time.max;
-        self.env.context.update_command_settings();
-    }
-
-    /// Lets a [`BusyResponder`] answer this shard's clients. The node must have no peers.
-    pub fn enable_busy_responder(&mut self) {
-        let libraries = self.slots.scripts.libraries.clone();
-        self.clients.connections.loan = Some(Box::new(Loan { libraries, ..Loan::default() }));
-    }
-
-    /// Gives TIME a clock that returns the time since 1970. Without one, TIME counts microseconds
-    /// from the millisecond of the turn.
-    pub fn set_wall_clock(&mut self, clock: fn() -> std::time::Duration) {
-        self.slots.scripts.time.clock = Some(clock);
-    }
-
-    /// Gives ACL GENPASS cryptographically secure random numbers. Without them, it fails.
-    pub fn set_secure_random(&mut self, random: fn() -> u128) {
-        self.env.context.users.secure_random = Some(random);
-    }
-
-    /// Sets the node's limits on slot migration. The default is
-    /// [`MigrationBudget::SLOTS_PER_SHARD`] slots at once.
+    /// Changes the node's limits on slot migration.
     pub fn set_migration_budget(&mut self, budget: MigrationBudget) {
         self.maintenance.migrations.set_budget(budget, self.env.context.shards);
-    }
-
-    /// Replaces the budget's step limit by the default, which an idle cluster exceeds.
-    pub fn use_default_step_limit(&mut self) {
-        self.maintenance.migrations.use_default_step_limit();
-    }
-
-    /// Overrides the oldest and newest protocol version of this build, to test future versions.
-    pub fn set_protocol(&mut self, protocol: (u16, u16)) {
-        self.env.peers.handshake.protocol_version_range = protocol;
-    }
-
-    /// Registers `listener` for every later change to this shard's slots.
-    pub fn set_change_listener(&mut self, listener: Box<dyn ChangeListener>) {
-        self.slots.feed.add_listener(listener);
     }
 
     /// Sets the current time. Call it before passing in the input that arrived at that time.
@@ -335,11 +176,6 @@ impl Shard {
         process.user_micros.set(stats.user_micros);
         process.system_micros.set(stats.system_micros);
         self.env.context.adjust_derived_limit(stats.resident_bytes);
-    }
-
-    /// Sets the locator of an empty shard that has no [node](crate::node) to get it from.
-    pub fn set_locator(&mut self, locator: Locator) {
-        self.env.context.set_locator(locator);
     }
 
     /// Whether the node is about to stop, and the shard has begun to close clients.
@@ -420,9 +256,7 @@ impl Shard {
                 self.slots.await_second_voter_in_all_slots(&self.env.context);
             }
             Control::Keys(keys) => env.peers.handshake.keys = Some(keys),
-            Control::Members(members) => self.set_members(members),
             Control::Supported { by, epoch } => slots.on_lease_epoch_changed(env, by, epoch),
-            Control::Wish(target) => self.set_target(target),
             Control::EndClients => {
                 env.context.shutdown_began_at.get_or_insert(env.context.now.moment);
                 clients.pause_or_resume_pops(slots, env);
@@ -488,34 +322,10 @@ impl Shard {
 
 /// The write-ahead log (WAL).
 impl Shard {
-    /// Enables the WAL, which belongs to `cluster` unless it is new. Writes wait (backpressure)
-    /// once `unsynced_bytes_max` bytes are not yet durable.
-    pub fn enable_wal(
-        &mut self,
-        settings: &DiskSettings,
-        cluster: ClusterId,
-        unsynced_bytes_max: usize,
-    ) {
-        let (context, hasher) = (&mut self.env.context, KeyHasher::new(cluster));
-        let wal = WalBuffer::new(context.index, settings.sync, hasher, unsynced_bytes_max);
-        let replay = Replay::new(hasher, |slot| self.slots.shard_of(slot) == context.index);
-        self.slots.feed.enable_wal(WalState::new(wal, replay));
-        context.settings.disk = Some(settings.clone());
-    }
-
-    /// Lets followed slots exceed the enabled WAL's limit on unsynced bytes by at least this much.
-    pub fn set_wal_follower_slack(&mut self, bytes: usize) {
-        if let Some(disk) = &mut self.slots.feed.disk {
-            disk.wal.follower_slack_bytes = bytes;
-        }
-    }
-
-    /// Resumes the replicas in the WAL, if `votes` allows that. The node's id must be the
-    /// directory's [`resuming_instance_id`](piccolo_wal::WalLoader::resuming_instance_id).
-    pub fn resume_votes(&mut self, votes: StoredVotes) {
-        if let Some(disk) = &mut self.slots.feed.disk {
-            disk.replayed_votes = votes;
-        }
+    /// Divides one pass over a WAL among the `shards` of a node, for [`Self::replay`].
+    pub fn replay_splitter(shards: u16) -> Splitter {
+        let partition = SlotPartition::new(0, shards);
+        Splitter::new(shards, |slot| partition.shard_of(slot))
     }
 
     /// Replays the next items of the WAL. All items must be replayed before the shard enters its
@@ -543,7 +353,7 @@ impl Shard {
         replay.is_some_and(Replay::end_pass)
     }
 
-    /// The highest replayed database with keys, if [`Self::set_database_count`] excludes it.
+    /// The highest replayed database with keys, if [`ShardConfig::locator`] excludes it.
     pub fn excluded_database(&self) -> Option<u8> {
         let count = self.env.context.locator.database_count()?;
         let last = self.slots.feed.disk.as_ref()?.replay.as_ref()?.last_database()?;
@@ -575,11 +385,6 @@ impl Shard {
 
 /// The connections to the targets of MIGRATE.
 impl Shard {
-    /// Allows MIGRATE. The caller must then answer each [`Self::next_target_request`] once.
-    pub fn enable_migrate(&mut self) {
-        self.clients.migrate_targets.is_enabled = true;
-    }
-
     /// Returns a request, and the index of its connection, which has one request at a time.
     #[inline]
     pub fn next_target_request(&mut self) -> Option<(usize, TargetRequest)> {

@@ -1,8 +1,8 @@
 //! Tests of the cluster port (the Redis Cluster protocol), on a node that leads every slot.
 
 use std::net::{Ipv6Addr, SocketAddr};
-use std::sync::Arc;
 
+use piccolo_core::interface::ClusterView;
 use piccolo_core::shard::{Control, ListenerKind, Members, NodeView, Shard, ShardConfig};
 use piccolo_gossip::State;
 use piccolo_schema::ids::{ClusterId, NodeId};
@@ -20,7 +20,7 @@ fn send_with_cluster_address(
     lines: &str,
 ) -> String {
     let now = Now { moment: Moment(1), wall: UnixMillis(1_700_000_000_000) };
-    let mut shard = Shard::new(ShardConfig::single_shard(NodeId(0xabc)), now);
+    let mut shard = Shard::new(&ShardConfig::single_shard(NodeId(0xabc)), now);
     shard.control(Control::Enter { cluster: ClusterId(7), create: true });
     let node = NodeView {
         id: NodeId(0xabc),
@@ -34,7 +34,7 @@ fn send_with_cluster_address(
         shards: 1,
     };
     let members = Members { nodes: vec![node], majority: true, ..Members::default() };
-    shard.control(Control::Members(Arc::new(members)));
+    shard.set_view(ClusterView::of_members(members));
     let client = shard.accept_client(([127, 0, 0, 1], 1).into(), listener_kind);
     shard.received(client, lines.replace('\n', "\r\n").as_bytes());
     for _ in 0..500 {

@@ -6,11 +6,13 @@ use std::thread::JoinHandle;
 use piccolo_admin_api::verdict::TWO_REPLICAS_WARNING;
 use piccolo_core::node::Persistence;
 use piccolo_core::shard::{
-    ListenerSettings, RedisSettings, ScriptTime, Shard, ShardBuilder, ShardConfig, SharedCounters,
+    DerivedLimits, ListenerSettings, RedisSettings, ScriptTime, Shard, ShardConfig, SharedCounters,
+    WalConfig,
 };
 use piccolo_gossip::Keys;
 use piccolo_resp::parse::Limits;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::locator::Locator;
 use piccolo_schema::time::UnixMillis;
 
 use super::cgroup;
@@ -54,71 +56,66 @@ pub(super) struct Threads {
 }
 
 impl ShardFactory<'_> {
-    fn build_shard(
+    /// The configuration of the first shard.
+    fn shard_config(
         self,
-        index: u16,
         directory: Option<&DataDirectory>,
         container_bytes: Option<u64>,
         container: Option<ContainerLimits>,
-    ) -> Shard {
-        let Self { config, started_at, me, cluster_keys, shard_counters, clock, .. } = self;
-        let mut builder = ShardBuilder::new(ShardConfig {
-            index,
-            me,
+    ) -> ShardConfig {
+        let Self { config, started_at, me, cluster_keys, shard_counters, .. } = self;
+        let (given, extras) = (&config.given, config.redis_extras.as_ref());
+        let defaults = ShardConfig::new(0, me, shard_counters.clone());
+        let mut settings = given.of_shards().expect("the settings are validated");
+        extras.inspect(|it| settings.extend(&it.of_shards));
+        let mut redis = redis_directory::settings(config);
+        if let Some((redis, extras)) = redis.as_mut().zip(extras) {
+            redis.config_file = extras.rewriter.as_ref().map(|it| it.path.clone());
+        }
+        let with_keys = directory.filter(|it| it.persistence == Persistence::Keys);
+        ShardConfig {
             password: config.requirepass.clone().map(String::into_bytes),
+            keys: cluster_keys.cloned(),
+            listeners: ListenerSettings {
+                clients_max: config.clients_max,
+                // With `--protected-mode`, Redis' rules replace the need for a password.
+                open: config.is_open() && given.protected_mode.is_none(),
+            },
+            client_host: config.advertised_hosts.client.clone(),
+            cluster_host: config.advertised_hosts.cluster_client.clone(),
+            sentinel_port: given.sentinel_port,
+            sentinel_names: given.sentinel_names.clone().unwrap_or(defaults.sentinel_names),
             limits: Limits { bulk_bytes_max: config.value_bytes_max, ..Limits::default() },
             memory_max: container.map_or(config.max_memory, |it| it.data) as usize,
             policy: config.evict,
+            container_bytes,
+            derived_limits: container.map(|it| DerivedLimits {
+                client_bytes: it.clients as usize,
+                command_bytes: it.commands as usize,
+            }),
             acks: config.acks,
-            shared: shard_counters.clone(),
-        });
-        builder.keys = cluster_keys.cloned();
-        builder.compatible_with = config.given.compatible_with;
-        builder.container_bytes = container_bytes;
-        builder.derived_limits = container.map(|it| (it.clients as usize, it.commands as usize));
-        let with_keys = directory.filter(|it| it.persistence == Persistence::Keys);
-        let wal = with_keys.map(|it| (&it.settings, &it.wal_loader));
-        let mut shard = builder.build(index, wal, clock.now());
-        shard.set_listener_settings(ListenerSettings {
-            clients_max: config.clients_max,
-            // With `--protected-mode`, Redis' rules replace the need for a password.
-            open: config.is_open() && config.given.protected_mode.is_none(),
-        });
-        shard.enable_migrate();
-        shard.set_leader_wait(config.leader_wait);
-        shard.set_migration_budget(config.moves);
-        if config.given.move_steps_per_second.is_none() {
-            shard.use_default_step_limit();
+            wal: with_keys.map(|it| WalConfig::of(it.settings.clone(), &it.wal_loader)),
+            leader_wait: config.leader_wait,
+            migration_budget: config.moves,
+            has_default_step_limit: given.move_steps_per_second.is_none(),
+            scrub_bytes_per_second: (given.scrub_bytes_per_second)
+                .unwrap_or(defaults.scrub_bytes_per_second),
+            compatible_with: given.compatible_with,
+            settings,
+            event_classes: given.event_classes.map(|classes| (classes, started_at)),
+            script_time: ScriptTime {
+                max: config.script_time_max,
+                clock: Some(clock::thread_cpu_time),
+            },
+            redis,
+            locator: Locator::default()
+                .with_database_count(extras.and_then(|it| it.database_count)),
+            wall_clock: Some(clock::wall_time),
+            secure_random: Some(clock::random_u128),
+            allows_migrate: true,
+            has_busy_responder: config.is_standalone(),
+            ..defaults
         }
-        shard.set_secure_random(clock::random_u128);
-        shard.set_wall_clock(clock::wall_time);
-        shard.set_script_time(ScriptTime {
-            max: config.script_time_max,
-            clock: Some(clock::thread_cpu_time),
-        });
-        if config.is_standalone() {
-            shard.enable_busy_responder();
-            let gauges = &shard_counters[usize::from(index)].scripts;
-            gauges.progress_hook.get_or_init(|| long_script::on_progress);
-        }
-        if let Some(bytes_per_second) = config.given.scrub_bytes_per_second {
-            shard.set_scrub_rate(bytes_per_second);
-        }
-        shard.apply_settings(&config.given.of_shards().expect("the settings are validated"));
-        if let Some(extras) = &config.redis_extras {
-            shard.apply_settings(&extras.of_shards);
-            shard.set_database_count(extras.database_count);
-        }
-        let hosts = config.advertised_hosts.clone();
-        shard.set_host_names(hosts.client, hosts.cluster_client);
-        shard.set_sentinel_port(config.given.sentinel_port);
-        if let Some(names) = &config.given.sentinel_names {
-            shard.set_sentinel_names(names);
-        }
-        if let Some(classes) = config.given.event_classes {
-            shard.set_initial_event_classes(classes, started_at);
-        }
-        shard
     }
 
     /// Derives limits from the cgroup and logs them, or warns of a given limit that cannot fit.
@@ -177,18 +174,13 @@ impl ShardFactory<'_> {
             let limits = container.map(|it| it.wal).into_iter().chain(segment_bytes_max(config));
             wal_loader.segment_bytes = limits.fold(wal_loader.segment_bytes, u64::min);
         }
-        let mut redis_settings = redis_directory::settings(config);
-        if let Some((settings, extras)) = redis_settings.as_mut().zip(config.redis_extras.as_ref())
-        {
-            settings.config_file = extras.rewriter.as_ref().map(|it| it.path.clone());
-        }
-        let build = |index| {
-            let mut shard = self.build_shard(index, directory.as_ref(), container_bytes, container);
-            if let Some(settings) = &redis_settings {
-                shard.set_redis_settings(settings.clone());
+        let first = self.shard_config(directory.as_ref(), container_bytes, container);
+        if first.has_busy_responder {
+            for counters in shard_counters.iter() {
+                counters.scripts.progress_hook.get_or_init(|| long_script::on_progress);
             }
-            shard
-        };
+        }
+        let build = |index| Shard::new(&ShardConfig { index, ..first.clone() }, clock.now());
         let all = Shards::leak((0..shards).map(build));
         let wal = directory.map(|directory| {
             WalThread::start(directory, me, &shard_wakers, shard_counters.clone(), clock)
@@ -213,7 +205,14 @@ impl ShardFactory<'_> {
         let thread_ids: Vec<_> = tid_receiver.iter().take(shards.into()).flatten().collect();
         let preemption = Preemption::new(if config.given.is_cache() { &thread_ids } else { &[] });
         let pinning = AutoPinning::new(&config.pin, thread_ids);
-        Ok(Threads { shards: threads, queues, pinning, preemption, wal, redis_settings })
+        Ok(Threads {
+            shards: threads,
+            queues,
+            pinning,
+            preemption,
+            wal,
+            redis_settings: first.redis,
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crossbeam_queue::{ArrayQueue, SegQueue};
 use piccolo_core::node::Persistence;
-use piccolo_core::shard::{Shard, ShardBuilder, SharedCounters};
+use piccolo_core::shard::{Shard, SharedCounters};
 use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::locator::Locator;
@@ -381,7 +381,7 @@ impl WalWorker {
         let gauges = &self.shard_counters[0].wal_writer;
         let wal_time = &self.shard_counters[0].clock().wal_unix_millis;
         let mut last_logged = self.clock.now().moment;
-        let mut splitter = ShardBuilder::replay_splitter(self.channels.len() as u16);
+        let mut splitter = Shard::replay_splitter(self.channels.len() as u16);
         while !self.should_stop.load(SeqCst)
             && let Some((shard, batch)) = wal_loader.next_shard_batch(&mut splitter)?
         {

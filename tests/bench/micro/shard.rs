@@ -8,6 +8,7 @@ mod driven;
 use criterion::{Criterion, Throughput};
 use driven::{BenchShard, write_command};
 use mimalloc::MiMalloc;
+use piccolo_schema::locator::Locator;
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
@@ -33,7 +34,7 @@ fn inputs(op: &str, pipeline: u64, turns: u64) -> Vec<Vec<u8>> {
 }
 
 fn main() {
-    let mut node = BenchShard::new(None);
+    let mut node = BenchShard::new(None, Locator::default());
     for input in inputs("SET", 100, KEYS / 100) {
         node.turn(&input);
     }

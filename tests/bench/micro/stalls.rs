@@ -12,6 +12,7 @@
 mod driven;
 
 use driven::{BenchShard, write_command};
+use piccolo_schema::locator::Locator;
 use piccolo_store::allocator::Allocator;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -39,7 +40,7 @@ fn main() {
 
 /// CPU nanoseconds of each turn.
 fn fill(keys: u64, tag: &str) -> Vec<u64> {
-    let (mut node, mut input) = (BenchShard::new(None), Vec::new());
+    let (mut node, mut input) = (BenchShard::new(None, Locator::default()), Vec::new());
     let turn = |turn: u64| {
         input.clear();
         for key in turn * PIPELINE..(turn + 1) * PIPELINE {

@@ -26,10 +26,9 @@ const DRIVERS: &[&str] = &[
     "tests/sim/turns.rs",
     "tests/sim/world.rs",
 ];
-/// What `Node::tick`, `Node::next_output` and `ShardBuilder` do for a driver.
+/// What `Node::tick` and `Node::next_output` do for a driver.
 const STEPS: &str = "node.observe set_report \
-    take_due_observation node.advance advance_replay node.roster_written \
-    Shard::new enable_wal resume_votes set_wal_follower_slack set_container_bytes limit_buffers";
+    take_due_observation node.advance advance_replay node.roster_written";
 
 #[test]
 fn no_election_vote_or_admission_reads_statistics() {
@@ -62,7 +61,7 @@ fn the_reactor_and_the_simulator_drive_a_node_alike() {
     report(&files, |_, text| {
         let calls = non_test_lines(text).filter_map(|(number, line)| {
             let step = STEPS.split(' ').find(|step| has_word(line, step))?;
-            Some((number, format!("calls {step}: use Node::tick, next_output or ShardBuilder")))
+            Some((number, format!("calls {step}: use Node::tick or next_output")))
         });
         calls.collect()
     });

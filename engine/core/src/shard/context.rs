@@ -27,12 +27,13 @@ use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::locator::Locator;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
+use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::settings::CommandSettings;
-use piccolo_store::{KeyHasher, Policy};
 
 use crate::interface::shared::SharedState;
 use crate::interface::{Conditions, ShardReport};
 use crate::lease_grants::Timing;
+use crate::shard::config::ShardConfig;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::announcement::Announcements;
 use crate::shard::protocol::step::AttemptIds;
@@ -42,7 +43,8 @@ use crate::stats::counters::{Counters, Proto, SharedCounters};
 use crate::stats::info::InfoGauges;
 use crate::users::ReadOnlySetting;
 use cache::CacheView;
-use control::{Action, ShardConfig};
+use control::Action;
+use derived_limit::DerivedLimit;
 use members::{Members, TargetPlacement};
 use memory::MemoryLimit;
 use settings::{Acks, Setting, Settings};
@@ -128,8 +130,8 @@ pub(crate) struct Context {
 
 impl Context {
     /// Creates the context of a shard that belongs to no cluster yet.
-    pub(crate) fn new(config: ShardConfig, now: Now) -> Self {
-        let ShardConfig { index, me, password, limits, memory_max, policy, acks, shared } = config;
+    pub(crate) fn new(config: &ShardConfig, now: Now) -> Self {
+        let (index, me, shared) = (config.index, config.me, config.shared.clone());
         let shards = shared.len() as u16;
         let mut context = Self {
             me,
@@ -137,7 +139,7 @@ impl Context {
             shards,
             cluster: ClusterId::NONE,
             hasher: KeyHasher::new(ClusterId::NONE),
-            locator: Locator::default(),
+            locator: config.locator.clone(),
             now,
             started_at: now.moment,
             started_at_wall: now.wall,
@@ -148,7 +150,7 @@ impl Context {
             announcements: Arc::default(),
             earlier_grants_end: Moment(0),
             target: Arc::default(),
-            settings: Settings::new(limits, password, acks),
+            settings: Settings::new(config),
             command_settings: CommandSettings::default(),
             read_only: ReadOnlySetting::default(),
             users: UserView::new(shared[0].users().clone()),
@@ -156,7 +158,7 @@ impl Context {
             is_monitored: false,
             skips_checks: true,
             blocking_script: None,
-            memory: MemoryLimit::new(memory_max, policy),
+            memory: MemoryLimit::new(config.memory_max, config.policy),
             counters: Counters::default(),
             losses: losses::PendingLossWarnings::default(),
             slowlog: Slowlog::new(index, shards),
@@ -169,8 +171,13 @@ impl Context {
             shutdown_began_at: None,
             pops_paused_at: None,
             attempt_ids: AttemptIds::new(me, index),
-            switches: Switches::NONE,
+            switches: config.switches,
         };
+        context.counters.key_sampler.locator.clone_from(&config.locator);
+        context.memory.container_bytes = config.container_bytes;
+        context.memory.derived = config.derived_limits.map(|_| DerivedLimit::default());
+        context.users.wait_max = config.leader_wait;
+        context.users.secure_random = config.secure_random;
         context.counters.entry_and_byte_totals.databases =
             context.own_state().memory.databases.clone();
         context.counters.expired.fields =

@@ -10,10 +10,14 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::{Item, Offer, Outcome, RequestKind, read};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
+use piccolo_wal::{DiskSettings, StoredVotes, SyncPolicy};
 
+use crate::interface::ClusterView;
 use crate::shard::Shard;
 use crate::shard::clients::session::ListenerKind;
-use crate::shard::context::control::{Control, ShardConfig};
+use crate::shard::config::{ShardConfig, WalConfig};
+use crate::shard::context::control::Control;
+use crate::shard::context::members::Members;
 use crate::shard::context::settings::Setting;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::mesh::work::{
@@ -30,16 +34,53 @@ pub(super) const NO_REQUEST: ReturnAddress = ReturnAddress::Own(1 << 30);
 /// The only shard of a node, in no cluster.
 pub(super) fn single_shard(me: NodeId, now: Now) -> Shard {
     piccolo_store::collection::testing::use_small_pages();
-    Shard::new(ShardConfig::single_shard(me), now)
+    Shard::new(&ShardConfig::single_shard(me), now)
+}
+
+impl Shard {
+    /// Sends the shard its current view with one change, as its node would.
+    pub(super) fn edit_view(&mut self, edit: impl FnOnce(&mut ClusterView)) {
+        let context = &self.env.context;
+        let mut view = ClusterView {
+            members: context.members.clone(),
+            retired_nodes: context.retired_nodes.clone(),
+            target: context.target.clone(),
+            conditions: context.conditions.clone(),
+            ..ClusterView::default()
+        };
+        edit(&mut view);
+        self.set_view(view);
+    }
+
+    pub(super) fn show_members(&mut self, members: Members) {
+        self.edit_view(|view| view.members = members.into());
+    }
+
+    /// Gives the shard a new WAL of `cluster`.
+    pub(super) fn add_wal(&mut self, sync: SyncPolicy, cluster: ClusterId, bytes_max: usize) {
+        self.configure_wal(&WalConfig {
+            settings: DiskSettings { path: "d".into(), sync },
+            cluster,
+            unsynced_bytes_max: bytes_max,
+            votes: StoredVotes::None,
+        });
+    }
 }
 
 /// Two shards of one node that together lead every slot, and have exchanged their routes.
 pub(super) fn pair(now: Now) -> [Shard; 2] {
+    pair_with(now, |_| {})
+}
+
+pub(super) fn pair_with(now: Now, configure: impl Fn(&mut ShardConfig)) -> [Shard; 2] {
     piccolo_store::collection::testing::use_small_pages();
     let shared: Arc<[SharedCounters]> =
         [SharedCounters::default(), SharedCounters::default()].into();
-    let mut shards =
-        [0, 1].map(|index| Shard::new(ShardConfig::new(index, NodeId(1), shared.clone()), now));
+    let mut shards = [0, 1].map(|index| {
+        let mut config = ShardConfig::new(index, NodeId(1), shared.clone());
+        configure(&mut config);
+        Shard::new(&config, now)
+    });
     for shard in &mut shards {
         shard.control(Control::Enter { cluster: ClusterId(7), create: true });
     }

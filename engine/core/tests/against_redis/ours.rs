@@ -75,7 +75,7 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn start(wall: UnixMillis) -> Self {
         let mut shard =
-            Shard::new(ShardConfig::single_shard(NodeId(1)), Now { moment: Moment(1), wall });
+            Shard::new(&ShardConfig::single_shard(NodeId(1)), Now { moment: Moment(1), wall });
         shard.control(Control::Enter { cluster: ClusterId(7), create: true });
         let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
         Self { shard, client }

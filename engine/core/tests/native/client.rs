@@ -30,7 +30,7 @@ pub(crate) fn client_before_hello(password: Option<&str>, limits: Limits) -> Cli
     let now = Now { moment: Moment(1), wall: UnixMillis(WALL) };
     let password = password.map(Into::into);
     let config = ShardConfig { password, limits, ..ShardConfig::single_shard(NodeId(1 << 96)) };
-    let mut shard = Shard::new(config, now);
+    let mut shard = Shard::new(&config, now);
     shard.control(Control::Enter { cluster: ClusterId(7), create: true });
     let connection_id = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
     Client { shard, connection_id, last_id: 0, closed: false }

@@ -6,9 +6,8 @@ mod client;
 mod users;
 mod watch;
 
-use std::sync::Arc;
-
 use client::{WALL, client, client_before_hello, for_each_item, text, version};
+use piccolo_core::interface::ClusterView;
 use piccolo_core::shard::{Control, ListenerKind, Members, NodeView};
 use piccolo_gossip::State;
 use piccolo_resp::parse::Limits;
@@ -275,7 +274,7 @@ fn the_topology_names_the_leaders_as_members_come_and_go() {
     };
     let nodes = vec![node(2, "a"), node(1 << 96, "b")];
     let members = Members { nodes, ..Members::default() };
-    client.shard.control(Control::Members(Arc::new(members)));
+    client.shard.set_view(ClusterView::of_members(members));
     let expected = "topology: a 127.0.0.1:7379 alive z, b 127.0.0.1:7379 alive z; 0 to 16383 at 1";
     assert_eq!(client.request("", Op::Topology), expected);
     assert_eq!(client.request("", Op::Topology), expected);

@@ -9,7 +9,7 @@ fn a_collection_larger_than_a_value_is_restored_if_there_is_room() {
     let mut node = Node::new(None);
     let mut config = ShardConfig::single_shard(NodeId(1));
     config.limits.bulk_bytes_max = 50_000;
-    node.shard = Shard::new(config, node.now);
+    node.shard = Shard::new(&config, node.now);
     node.shard.control(Control::Enter { cluster: ClusterId(7), create: true });
     node.client = node.connect();
     // The payload has the field name only once for many entries.

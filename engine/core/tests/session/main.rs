@@ -37,10 +37,18 @@ struct Node {
 
 impl Node {
     fn new(password: Option<&str>) -> Self {
+        Self::with(|config| config.password = password.map(Into::into))
+    }
+
+    fn with_script_time(max: Duration) -> Self {
+        Self::with(|config| config.script_time.max = max)
+    }
+
+    fn with(configure: impl FnOnce(&mut ShardConfig)) -> Self {
         let now = Now { moment: Moment(1), wall: UnixMillis(1_700_000_000_000) };
-        let password = password.map(Into::into);
-        let config = ShardConfig { password, ..ShardConfig::single_shard(NodeId(1)) };
-        let mut shard = Shard::new(config, now);
+        let mut config = ShardConfig::single_shard(NodeId(1));
+        configure(&mut config);
+        let mut shard = Shard::new(&config, now);
         shard.control(Control::Enter { cluster: ClusterId(7), create: true });
         let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
         Self { shard, client, now }
@@ -353,16 +361,18 @@ fn the_slow_log_omits_passwords() {
 
 #[test]
 fn a_node_that_other_machines_reach_keeps_a_password() {
-    let mut node = Node::new(Some("hush"));
-    node.shard.set_listener_settings(ListenerSettings { clients_max: 77, open: true });
+    let mut node = Node::with(|config| {
+        config.password = Some("hush".into());
+        config.listeners = ListenerSettings { clients_max: 77, open: true };
+    });
     let (replies, _) = node.send("AUTH hush\nCONFIG SET requirepass \"\"\nCONFIG GET maxclients\n");
     assert_eq!(
         replies,
         "+OK\n-ERR CONFIG SET failed (possibly related to argument 'requirepass') - this node is \
          reachable from other machines, so it needs a password\n*2\n$10\nmaxclients\n$2\n77\n"
     );
-    node.shard.set_listener_settings(ListenerSettings::default());
-    assert_eq!(node.send("CONFIG SET requirepass \"\"\n").0, "+OK\n");
+    let mut closed = Node::new(Some("hush"));
+    assert_eq!(closed.send("AUTH hush\nCONFIG SET requirepass \"\"\n").0, "+OK\n+OK\n");
 }
 
 #[test]

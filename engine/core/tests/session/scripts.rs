@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use piccolo_core::shard::ScriptTime;
-
 use crate::{Node, send};
 
 /// The SHA-1 of `return 1`.
@@ -94,8 +92,7 @@ fn a_script_with_a_utf8_bom_runs_and_utf16_is_reported() {
 #[test]
 fn a_pipeline_of_endless_scripts_lets_each_turn_end() {
     for keys in ["0", "1 k"] {
-        let mut node = Node::new(None);
-        node.shard.set_script_time(ScriptTime { max: Duration::from_millis(50), clock: None });
+        let mut node = Node::with_script_time(Duration::from_millis(50));
         node.shard.received(
             node.client,
             format!("EVAL 'while 1 do end' {keys}\r\n").repeat(9).as_bytes(),
@@ -109,9 +106,8 @@ fn a_pipeline_of_endless_scripts_lets_each_turn_end() {
 
 #[test]
 fn the_time_limit_is_checked_before_each_slow_command() {
-    let mut node = Node::new(None);
     // Without a clock, this allows ten time checks.
-    node.shard.set_script_time(ScriptTime { max: Duration::from_millis(1), clock: None });
+    let mut node = Node::with_script_time(Duration::from_millis(1));
     let mut run = |command| {
         node.send(&format!("EVAL \"for _ = 1, 11 do redis.call('{command}', 's') end\" 1 s\n")).0
     };
@@ -121,8 +117,7 @@ fn the_time_limit_is_checked_before_each_slow_command() {
 
 #[test]
 fn a_time_limit_of_zero_disables_even_compilation() {
-    let mut node = Node::new(None);
-    node.shard.set_script_time(ScriptTime { max: Duration::ZERO, clock: None });
+    let mut node = Node::with_script_time(Duration::ZERO);
     assert_eq!(node.send("EVAL ( 0\nSCRIPT LOAD (\n").0.matches("turned off").count(), 2);
 }
 
@@ -204,8 +199,9 @@ fn time_never_repeats_in_a_pipeline_a_transaction_or_a_script() {
 
 #[test]
 fn a_stream_id_is_not_older_than_the_time_that_its_script_has_read() {
-    let mut node = Node::new(None);
-    node.shard.set_wall_clock(|| Duration::from_micros(1_700_000_000_003_456));
+    let mut node = Node::with(|config| {
+        config.wall_clock = Some(|| Duration::from_micros(1_700_000_000_003_456));
+    });
     let script =
         "EVAL \"return {redis.call('time')[2], redis.call('xadd', 's', '*', 1, 1)}\" 1 s\n";
     let replies = node.send(&script.repeat(2)).0;
@@ -213,8 +209,8 @@ fn a_stream_id_is_not_older_than_the_time_that_its_script_has_read() {
 }
 
 /// The value of `a`, initially 5, after a script that decrements it and then runs `rest`.
-fn left_after(mut node: Node, rest: &str) -> String {
-    node.shard.set_script_time(ScriptTime { max: Duration::from_millis(5), clock: None });
+fn left_after(rest: &str) -> String {
+    let mut node = Node::with_script_time(Duration::from_millis(5));
     let replies =
         node.send(&format!("SET a 5\nEVAL \"redis.call('decr', 'a') {rest}\" 1 a\nGET a\n")).0;
     replies.lines().last().expect("a reply").to_owned()
@@ -227,7 +223,7 @@ fn a_script_that_fails_at_a_limit_has_changed_nothing() {
         "return ('x'):rep(2^29)",
         "for n = 1, 4 do redis.pcall('setrange', '{a}' .. n, 5e7, 'x') end",
     ] {
-        assert_eq!(left_after(Node::new(None), rest), "5", "{rest}");
+        assert_eq!(left_after(rest), "5", "{rest}");
     }
 }
 
@@ -240,7 +236,7 @@ fn a_script_that_fails_otherwise_keeps_its_writes_as_in_redis() {
         "redis.pcall('incr', 'b')",
         "redis.pcall('incr', 'b') error('bad')",
     ] {
-        assert_eq!(left_after(Node::new(None), rest), "4", "{rest}");
+        assert_eq!(left_after(rest), "4", "{rest}");
     }
 }
 

@@ -75,7 +75,7 @@ fn info_returns_each_requested_section_once() {
 fn info_reports_the_process_figures_from_the_driver() {
     let shared: Arc<[SharedCounters]> = [SharedCounters::default()].into();
     let now = Now { moment: Moment(1), wall: UnixMillis(1) };
-    let mut shard = Shard::new(ShardConfig::new(0, NodeId(1), shared.clone()), now);
+    let mut shard = Shard::new(&ShardConfig::new(0, NodeId(1), shared.clone()), now);
     let address = ([127, 0, 0, 1], 5).into();
     let local = ([127, 0, 0, 1], 7379).into();
     let client =
@@ -106,7 +106,7 @@ fn info_reports_the_process_figures_from_the_driver() {
 #[test]
 fn a_node_without_a_cluster_is_loading() {
     let now = Now { moment: Moment(1), wall: UnixMillis(1) };
-    let mut shard = Shard::new(ShardConfig::single_shard(NodeId(1)), now);
+    let mut shard = Shard::new(&ShardConfig::single_shard(NodeId(1)), now);
     let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
     let cluster = shard.accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Cluster);
     let mut node = Node { shard, client, now };
@@ -141,7 +141,7 @@ fn a_later_connection_has_a_greater_id_whatever_its_shard() {
     let shared: Arc<[SharedCounters]> =
         [SharedCounters::default(), SharedCounters::default()].into();
     let now = Now { moment: Moment(1), wall: UnixMillis(1) };
-    let shard = |index| Shard::new(ShardConfig::new(index, NodeId(1), shared.clone()), now);
+    let shard = |index| Shard::new(&ShardConfig::new(index, NodeId(1), shared.clone()), now);
     let mut shards: Vec<_> = (0..2).map(shard).collect();
     let ids = [1, 1, 0, 1, 0, 0].map(|index| {
         let shard = &mut shards[index];

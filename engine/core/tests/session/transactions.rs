@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use piccolo_core::shard::ScriptTime;
-
 use crate::Node;
 
 /// Guards against a transaction that never ends.
@@ -203,8 +201,7 @@ fn a_script_that_exceeds_a_limit_names_it_and_changes_nothing() {
         ("pcall(coroutine.wrap(redis.call), 'get', 'a')", "cannot call a command from a coroutine"),
         ("('a'):gsub('a', function() redis.call('get', 'a') end)", "cannot call a command from"),
     ] {
-        let mut node = Node::new(None);
-        node.shard.set_script_time(ScriptTime { max: Duration::from_millis(50), clock: None });
+        let mut node = Node::with_script_time(Duration::from_millis(50));
         let script = format!("redis.call('incr', 'a') redis.call('incr', 'b'); {rest}");
         let replies = node.run(&format!("EVAL \"{script}\" 0"));
         assert!(replies.starts_with('-') && replies.contains(limit), "{rest}: {replies}");
@@ -215,8 +212,7 @@ fn a_script_that_exceeds_a_limit_names_it_and_changes_nothing() {
 #[test]
 #[ignore = "needs more time than `cargo test` has"]
 fn a_script_that_holds_locks_for_a_minute_is_aborted_and_changes_nothing() {
-    let mut node = Node::new(None);
-    node.shard.set_script_time(ScriptTime { max: Duration::from_hours(1), clock: None });
+    let mut node = Node::with_script_time(Duration::from_hours(1));
     let eval =
         "EVAL \"redis.call('incr', 'a') while true do redis.call('get', 'b') end\" 2 a b\r\n";
     node.shard.received(node.client, eval.as_bytes());

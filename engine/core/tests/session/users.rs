@@ -132,7 +132,7 @@ fn the_audit_log_says_who_did_what_and_has_no_password_or_value() {
         let (user, detail) = (event.actor.user.escape_ascii(), event.detail.escape_ascii());
         sink.lock().unwrap().push(format!("{user}: {} {detail}", event.name).trim_end().to_owned());
     });
-    let mut shard = Shard::new(config, now);
+    let mut shard = Shard::new(&config, now);
     shard.control(Control::Enter { cluster: ClusterId(7), create: true });
     let client = shard.accept_client(([127, 0, 0, 1], 9).into(), ListenerKind::Client);
     let mut node = Node { shard, client, now };

@@ -25,7 +25,7 @@ impl TestShard {
         let shared: Arc<[SharedCounters]> = [SharedCounters::default()].into();
         let config =
             ShardConfig { memory_max: 1 << 20, ..ShardConfig::new(0, NodeId(1), shared.clone()) };
-        let mut shard = Shard::new(config, Now::default());
+        let mut shard = Shard::new(&config, Now::default());
         shard.control(Control::Enter { cluster: ClusterId(7), create: true });
         Self { shard, shared, now: 0 }
     }

@@ -111,15 +111,13 @@ fn readers_get_no_error_while_a_forwarded_script_deletes_20_000_keys() {
     for_seeds("readers_get_no_error_while_a_forwarded_script_deletes_20_000_keys", 0..1, |seed| {
         let world = &mut World::with_replicas(seed, &[2; 3], 3);
         world.allow_gathering();
+        world.hosts[1].leader_wait = Duration::from_millis(300);
         start_all(world, 3);
         world.settle(60 * SECOND);
         world.network.conditions.delay_micros = (500, 500);
         world.gather_leaders(0);
         for part in 0..10 {
             assert_eq!(call(world, 0, &["EVAL", FILL, "0", &part.to_string()]), Value::Bulk(None));
-        }
-        for it in &mut world.instance(1).shards {
-            it.shard.set_leader_wait(Duration::from_millis(300));
         }
         let client = begin(world, 1, &["EVAL", FLUSH, "0"]);
         while world.clients[client].replies.is_empty() {

@@ -117,14 +117,12 @@ fn a_dead_member_is_dialed_only_every_two_seconds() {
 fn an_idle_node_soon_notices_that_tcp_to_a_teammate_is_down() {
     for_seeds("an_idle_node_soon_notices_that_tcp_to_a_teammate_is_down", 0..1, |seed| {
         let mut world = hosts(seed);
+        // The scrub's queries would probe the same links.
+        world.hosts.iter_mut().for_each(|host| host.scrub_bytes_per_second = 0);
         grow(&mut world);
         read_only::call(&mut world, 0, "CONFIG SET placement teams");
         world.run(4 * SECOND);
         settle_and_assert_ok(&mut world);
-        // The scrub's queries would probe the same links.
-        for host in 0..NODES {
-            world.instance(host).shards[0].shard.set_scrub_rate(0);
-        }
         world.run(10 * SECOND);
         let teams = world.instance(0).node.target().placement.teams().clone();
         let team_of = |host: usize| teams[&format!("node-{host}")];

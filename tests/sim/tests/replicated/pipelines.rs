@@ -142,7 +142,7 @@ fn connect(
 ) -> [usize; CLIENTS] {
     let clients = std::array::from_fn(|at| {
         let host = (victim + 1 + at % 2) % 3;
-        world.instance(host).shards.iter_mut().for_each(|it| it.shard.set_pipeline_order(order));
+        world.instance(host).change_setting("pipeline-order", &order.to_string());
         let (client, select) = (world.add_scripted_client(host), format!("SELECT {database}"));
         world.clients[client].script.push_back((line(&select), Expected::Status("OK")));
         client

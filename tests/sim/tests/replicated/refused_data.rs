@@ -51,8 +51,7 @@ fn no_job_is_queued_without_its_data() {
         let job = format!("RPUSH {} 1;PUBLISH news 1", queues[0]);
         for order in [PipelineOrder::AcquireRelease, PipelineOrder::Strict] {
             for host in 0..2 {
-                let shards = world.instance(host).shards.iter_mut();
-                shards.for_each(|it| it.shard.set_pipeline_order(order));
+                world.instance(host).change_setting("pipeline-order", &order.to_string());
                 let client = world.add_scripted_client(host);
                 for key in &full {
                     let lines = format!("XADD {key} * f 1;DEL lock;PUBLISH news 1");

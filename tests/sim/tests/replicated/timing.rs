@@ -50,10 +50,10 @@ fn a_command_without_a_leader_is_refused_after_the_leader_wait() {
     let name = "a_command_without_a_leader_is_refused_after_the_leader_wait";
     for_seeds(name, 0..1, |seed| {
         let mut world = World::with_replicas(seed, &[1, 1], 3);
+        world.hosts[0].leader_wait = Duration::from_millis(300);
         start_all(&mut world, 2);
         world.settle(60 * SECOND);
         world.checkers.allow_slow_replies = true;
-        world.instance(0).shards[0].shard.set_leader_wait(Duration::from_millis(300));
         let leaders = world.served_by();
         let mut keys = (0..1000).map(|number| format!("key:{number}"));
         let key =

@@ -19,7 +19,7 @@ pub(super) struct Reference {
 impl Reference {
     pub(super) fn new() -> Self {
         let now = Now { moment: Moment(1), wall: wall(Moment(1), 0) };
-        let mut shard = Shard::new(ShardConfig::single_shard(NodeId(1)), now);
+        let mut shard = Shard::new(&ShardConfig::single_shard(NodeId(1)), now);
         shard.control(Control::Enter { cluster: ClusterId(1), create: true });
         let clients = [1, 2]
             .map(|port| shard.accept_client(([127, 0, 0, 1], port).into(), ListenerKind::Client));

@@ -23,7 +23,7 @@ pub(crate) struct UserView {
     /// The next turn has work for users, even if the shared state has none.
     pub(crate) is_active: bool,
     /// How long a command waits for the lease; `None` for the default of `--leader-wait`.
-    pub(crate) wait_max: Option<Duration>,
+    pub(crate) wait_max: Duration,
     pub(crate) defaults: RuleDefaults,
     /// The first `defaults.node_passwords`, to which a restart returns.
     startup_passwords: Option<Passwords>,
@@ -42,7 +42,7 @@ impl UserView {
             has_members: true,
             is_confirmed: true,
             is_active: true,
-            wait_max: None,
+            wait_max: Duration::ZERO,
             defaults: RuleDefaults::default(),
             startup_passwords: None,
             own_password: None,

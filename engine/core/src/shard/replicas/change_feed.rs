@@ -2,8 +2,6 @@
 //! version. That holds on a leader, whichever shard executed the change, and on a follower. The
 //! WAL, the [observer](super::observer) and listeners consume the feed.
 
-use std::fmt::Debug;
-
 use piccolo_schema::ids::{Era, Slot, Version};
 use piccolo_store::Tables;
 use piccolo_store::keyspace::EventClasses;
@@ -17,18 +15,18 @@ use crate::shard::mesh::work::SlotWorkRequest;
 
 /// A change that was just applied to a slot's entries. It may not be committed yet.
 #[derive(Clone, Copy, Debug)]
-pub struct SlotChange<'a> {
+pub(crate) struct SlotChange<'a> {
     /// Which slot.
-    pub slot: Slot,
+    pub(crate) slot: Slot,
     /// The version of the entries after the change; zero if they were discarded.
-    pub version: Version,
+    pub(crate) version: Version,
     /// What changed.
-    pub delta: Delta<'a>,
+    pub(crate) delta: Delta<'a>,
 }
 
 /// The content of a change.
 #[derive(Clone, Copy, Debug)]
-pub enum Delta<'a> {
+pub(crate) enum Delta<'a> {
     /// These records were applied, in order.
     Records(&'a [u8]),
     /// Anything may have changed; this is the slot's era and complete content. A snapshot was
@@ -36,8 +34,9 @@ pub enum Delta<'a> {
     Whole(Era, &'a Tables),
 }
 
-/// Receives every change to a shard's slots, on the thread that currently holds the shard.
-pub trait ChangeListener: Debug + Send {
+/// Receives every change to a shard's slots, so that a test can check that the feed is complete.
+#[cfg(test)]
+trait ChangeListener: std::fmt::Debug + Send {
     /// Handles the next change. The shard executes no commands meanwhile.
     fn changed(&mut self, change: &SlotChange<'_>);
 }
@@ -49,6 +48,7 @@ pub(crate) struct ChangeFeed {
     pub(crate) disk: Option<Box<WalState>>,
     /// Set while keyspace notifications are on.
     event_classes: Option<EventClasses>,
+    #[cfg(test)]
     listeners: Vec<Box<dyn ChangeListener>>,
     /// The node of a cache may not serve now. This counts as a consumer, so that the fast path
     /// tests only one flag.
@@ -59,11 +59,6 @@ pub(crate) struct ChangeFeed {
 }
 
 impl ChangeFeed {
-    pub(crate) fn add_listener(&mut self, listener: Box<dyn ChangeListener>) {
-        self.listeners.push(listener);
-        self.has_consumers = true;
-    }
-
     /// Writes every later change to the WAL.
     pub(crate) fn enable_wal(&mut self, disk: WalState) {
         (self.disk, self.has_consumers) = (Some(Box::new(disk)), true);
@@ -162,6 +157,7 @@ impl ChangeFeed {
     }
 
     #[expect(clippy::inline_always, reason = "a call would cost every logged write")]
+    #[cfg_attr(not(test), expect(clippy::unused_self, reason = "only tests have listeners"))]
     #[inline(always)]
     fn notify(
         &mut self,
@@ -170,6 +166,7 @@ impl ChangeFeed {
         local_slot: &LocalSlot,
     ) {
         observer.on_change(change, local_slot);
+        #[cfg(test)]
         for listener in &mut self.listeners {
             listener.changed(change);
         }
@@ -190,8 +187,11 @@ impl<O: Observer> Replicas<O> {
             || self.feed.disk.is_some()
             || self.feed.lacks_cache_lease
             || self.feed.is_read_only
-            || self.feed.event_classes.is_some()
-            || !self.feed.listeners.is_empty();
+            || self.feed.event_classes.is_some();
+        #[cfg(test)]
+        {
+            self.feed.has_consumers |= !self.feed.listeners.is_empty();
+        }
     }
 }
 

@@ -517,7 +517,6 @@ impl<O: Observer> Replicas<O> {
 #[cfg(test)]
 mod tests {
     use piccolo_schema::ids::ClusterId;
-    use piccolo_wal::DiskSettings;
     use piccolo_wal::message::DiskStatus;
 
     use super::*;
@@ -528,7 +527,7 @@ mod tests {
     /// A shard whose writes wait once a megabyte is not yet durable.
     fn shard(sync: SyncPolicy) -> Shard {
         let (mut shard, cluster) = (single_shard(NodeId(1), Now::default()), ClusterId(7));
-        shard.enable_wal(&DiskSettings { path: "d".into(), sync }, cluster, 1 << 20);
+        shard.add_wal(sync, cluster, 1 << 20);
         shard.control(Control::Enter { cluster, create: true });
         sync_all(&mut shard, None);
         shard
@@ -569,8 +568,7 @@ mod tests {
     /// A shard whose disk has written and fsynced every block so far, but no later one.
     fn idle_shard() -> Shard {
         let (mut shard, cluster) = (single_shard(NodeId(1), Now::default()), ClusterId(7));
-        let settings = DiskSettings { path: "d".into(), sync: SyncPolicy::EverySecond };
-        shard.enable_wal(&settings, cluster, 1 << 20);
+        shard.add_wal(SyncPolicy::EverySecond, cluster, 1 << 20);
         shard.control(Control::Enter { cluster, create: true });
         shard.turn();
         let last = std::iter::from_fn(|| shard.take_block(false)).last().unwrap();

@@ -6,7 +6,6 @@ use piccolo_command::function::stored;
 use piccolo_schema::time::Now;
 
 use super::cluster::{A, B, C, Cluster, Connection, KEY, replies, requests};
-use crate::shard::ScriptTime;
 use crate::shard::testing::{connect, exchange, pair, send_line, wait};
 use crate::stats::calls::CallResult;
 
@@ -165,7 +164,8 @@ fn only_one_of_two_concurrent_libraries_gets_a_name() {
 fn a_busy_script_does_not_fail_the_next_command_of_its_client() {
     let mut shards = pair(Now::default());
     for shard in &mut shards {
-        shard.set_script_time(ScriptTime { max: Duration::from_hours(24), clock: None });
+        shard.slots.scripts.timer.time_limit.max = Duration::from_hours(24);
+        shard.env.context.settings.script_time_max = Duration::from_hours(24);
     }
     let [first, second] = &mut shards;
     first.env.context.settings.busy_reply_threshold = Some(Duration::from_millis(10));

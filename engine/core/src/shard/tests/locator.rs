@@ -18,7 +18,7 @@ impl Node {
         shared[0].state.locator.set(Locator::decode(locator.as_bytes()).unwrap()).unwrap();
         let mut shards = [0, 1].map(|index| {
             let mut shard =
-                Shard::new(ShardConfig::new(index, NodeId(1), shared.clone()), Now::default());
+                Shard::new(&ShardConfig::new(index, NodeId(1), shared.clone()), Now::default());
             shard.control(Control::Enter { cluster: ClusterId(7), create: true });
             shard
         });

@@ -32,7 +32,7 @@ fn a_shard_gets_the_whole_view() {
     let gossip = Gossip::new(me, Start::Create(ClusterId(7)), Config::default(), now.moment, 1);
     let config = NodeConfig { down_grace: Duration::from_secs(30), keeps: Persistence::Nothing };
     let mut node = Node::new(config, gossip.unwrap(), now.moment);
-    let mut shard = Shard::new(ShardConfig::single_shard(id), now);
+    let mut shard = Shard::new(&ShardConfig::single_shard(id), now);
     let shared = shard.env.context.shared.clone();
     node.set_seeds(&[], now.moment);
     node.pause_rebalancing(true);

@@ -7,9 +7,9 @@ use std::time::Duration;
 use piccolo_gossip::State::Alive;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::key_slot::slot_of;
+use piccolo_wal::SyncPolicy;
 use piccolo_wal::cluster_backup::message::Operation::{Cut, Hold, Read, Release};
 use piccolo_wal::message::DiskStatus;
-use piccolo_wal::{DiskSettings, SyncPolicy};
 
 use super::backup;
 use super::cluster::{A, B, C, Cluster, Connection, Pipe, replies, requests};
@@ -35,7 +35,7 @@ fn cluster(disks: &[NodeId], sync: SyncPolicy) -> Cluster {
     for &node in disks {
         cluster.set_states(node, [Alive; 3]);
         let shard = cluster.shard(node);
-        shard.enable_wal(&DiskSettings { path: "d".into(), sync }, ClusterId(7), 64 << 20);
+        shard.add_wal(sync, ClusterId(7), 64 << 20);
         shard.slots.feed.disk.as_mut().unwrap().replay = None;
     }
     for key in ["a", "b", "c", "k"] {

@@ -39,7 +39,7 @@ fn begin(cluster: &mut Cluster, node: NodeId, lines: &str) -> Connection {
 fn waits(order: PipelineOrder, setup: &str, lines: &str) -> bool {
     let [forwarded, local] = [B, C].map(|node| {
         let mut cluster = cluster();
-        cluster.shard(node).set_pipeline_order(order);
+        cluster.shard(node).env.context.settings.pipeline_order = order;
         call_at(&mut cluster, C, setup);
         let before = call_at(&mut cluster, C, "EXISTS a");
         begin(&mut cluster, node, lines);

@@ -477,7 +477,7 @@ fn a_refused_write_cancels_no_later_read_of_its_pipeline() {
             (&["MULTI", "LLEN k", "LPOP b", "EXEC", "LLEN b"], "CONFIG SET. :1"),
         ] {
             let cluster = &mut transactions::cluster();
-            cluster.shard(B).set_pipeline_order(order);
+            cluster.shard(B).env.context.settings.pipeline_order = order;
             let client = cluster.client(B);
             assert_eq!(call(cluster, client, "RPUSH b job"), ":1");
             adopt(cluster, A, ON);

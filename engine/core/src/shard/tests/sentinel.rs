@@ -108,7 +108,9 @@ fn a_node_that_has_missed_the_successor_does_not_replace_it() {
 #[test]
 fn other_nodes_announce_the_host_names_of_a_node() {
     let mut cluster = Cluster::new();
-    cluster.shard(A).set_host_names(Some("a.test".into()), Some("c.test".into()));
+    let endpoints = &mut cluster.shard(A).env.context.settings.endpoints;
+    endpoints.client_host = Some("a.test".into());
+    endpoints.cluster_host = Some("c.test".into());
     let client = cluster.shard(B).accept_client(([127, 0, 0, 1], 9).into(), ListenerKind::Cluster);
     cluster.set_states(B, [Alive; 3]);
     assert!(!send_line(cluster.shard(B), client, "CLUSTER SLOTS").contains("c.test"));
@@ -134,8 +136,8 @@ fn other_nodes_announce_the_host_names_of_a_node() {
 #[test]
 fn the_sentinel_port_acts_only_as_a_sentinel() {
     let mut cluster = Cluster::new();
-    cluster.shard(A).set_sentinel_port(21.try_into().ok());
-    cluster.shard(B).set_sentinel_port(22.try_into().ok());
+    cluster.shard(A).env.context.settings.endpoints.sentinel_port = 21.try_into().ok();
+    cluster.shard(B).env.context.settings.endpoints.sentinel_port = 22.try_into().ok();
     set_views(&mut cluster, [[Alive; 3]; 3]);
     let (shard, address) = (cluster.shard(A), ([127, 0, 0, 1], 21).into());
     let client = NewClient { address, local: address, door: ListenerKind::Client, descriptor: -1 };

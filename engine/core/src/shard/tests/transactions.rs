@@ -5,8 +5,8 @@ use std::time::Duration;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::key_slot::slot_of;
+use piccolo_wal::SyncPolicy;
 use piccolo_wal::message::DiskStatus;
-use piccolo_wal::{DiskSettings, SyncPolicy};
 
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use super::messaging::{call, call_at, read, submit};
@@ -179,8 +179,7 @@ fn a_transaction_commits_if_its_intent_takes_longer_than_locks_and_requests_last
         for line in ["MULTI", "INCR b", "INCR k"] {
             call(&mut cluster, client, line);
         }
-        let disk = DiskSettings { path: "d".into(), sync: SyncPolicy::Always };
-        cluster.shard(A).enable_wal(&disk, ClusterId(7), 64 << 20);
+        cluster.shard(A).add_wal(SyncPolicy::Always, ClusterId(7), 64 << 20);
         cluster.shard(A).slots.feed.disk.as_mut().unwrap().replay = None;
         // Each write is a block, and the disk takes two blocks a second.
         (0..16).for_each(|_| _ = call_at(&mut cluster, A, "INCR {k}earlier"));
@@ -202,8 +201,7 @@ fn a_transaction_waits_for_the_fsync_of_a_follower_and_a_plain_write_does_not() 
     for switches in BOTH_COMMITS {
         let mut cluster = cluster();
         cluster.set_switches(switches);
-        let disk = DiskSettings { path: "d".into(), sync: SyncPolicy::EverySecond };
-        cluster.shard(B).enable_wal(&disk, ClusterId(7), 64 << 20);
+        cluster.shard(B).add_wal(SyncPolicy::EverySecond, ClusterId(7), 64 << 20);
         cluster.shard(B).slots.feed.disk.as_mut().unwrap().replay = None;
         let fsync = |cluster: &mut Cluster| {
             while let Some(block) = cluster.shard(B).take_block(false) {

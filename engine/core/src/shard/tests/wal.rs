@@ -21,7 +21,7 @@ use piccolo_store::{Entry, KeyHasher};
 use piccolo_wal::message::DiskFault;
 use piccolo_wal::replay::{Replay, ReplayedSlot};
 use piccolo_wal::simulated::Disk;
-use piccolo_wal::{Block, Directory, DiskSettings, SyncPolicy, WalLoader, Writer};
+use piccolo_wal::{Block, Directory, SyncPolicy, WalLoader, Writer};
 
 use crate::shard::testing::{connect, send_line, single_shard};
 use crate::shard::{Control, Shard};
@@ -67,7 +67,7 @@ impl Follower {
     fn new(sync: SyncPolicy) -> Self {
         let (now, disk) = (Now::default(), Disk::default());
         let mut shard = single_shard(ME, now);
-        shard.enable_wal(&DiskSettings { path: "d".into(), sync }, CLUSTER, UNSYNCED_BYTES_MAX);
+        shard.add_wal(sync, CLUSTER, UNSYNCED_BYTES_MAX);
         shard.control(Control::Enter { cluster: CLUSTER, create: false });
         let mut opening = WalLoader::new(disk.clone(), "a").unwrap();
         opening.segment_bytes = UNSYNCED_BYTES_MAX as u64;

@@ -11,11 +11,10 @@ use std::time::Duration;
 use piccolo_command::script::gauges::ScriptKind;
 use piccolo_schema::kv::PREFACE;
 use piccolo_schema::time::Now;
-use piccolo_store::Policy;
 
 use crate::shard::clients::lending::{ContextCopy, with_lent};
 use crate::shard::clients::session::Pause;
-use crate::shard::{ConnectionId, NoSiblings, Shard, ShardConfig, SharedCounters};
+use crate::shard::{ConnectionId, NoSiblings, Shard, ShardConfig};
 
 /// Answers the clients of a shard while a script blocks it.
 #[derive(Debug)]
@@ -56,18 +55,13 @@ impl BusyResponder {
 
     fn new(copy: &Arc<ContextCopy>, now: Now) -> Self {
         let ContextCopy { me, index, cluster, locator, settings, users, shared } = (**copy).clone();
+        // A new shard publishes its state, so it must not have the counters of the real one.
         let config = ShardConfig {
-            index: 0,
-            me,
-            password: None,
             limits: settings.limits,
-            memory_max: 0,
-            policy: Policy::Refuse,
             acks: settings.acks,
-            // A new shard publishes its state, which must not replace that of the real one.
-            shared: Arc::new([SharedCounters::default()]),
+            ..ShardConfig::single_shard(me)
         };
-        let mut shard = Shard::new(config, now);
+        let mut shard = Shard::new(&config, now);
         let context = &mut shard.env.context;
         (context.index, context.shared, context.cluster) = (index, shared, cluster);
         (context.locator, context.settings, context.users) = (locator, settings, users);

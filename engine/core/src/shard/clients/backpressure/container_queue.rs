@@ -112,16 +112,23 @@ mod tests {
 
     use super::*;
     use crate::shard::context::TICK_INTERVAL;
-    use crate::shard::testing::{connect, pair, wait};
+    use crate::shard::testing::{connect, pair_with, wait};
     use crate::shard::transport::ConnectionId;
-    use crate::shard::{ProcessStats, Shard};
+    use crate::shard::{DerivedLimits, ProcessStats, Shard};
 
     const MIB: usize = 1 << 20;
 
-    /// Sends the start of a command of 8 MB to a shard in a container of 256 MiB.
+    /// Two shards in a container of 256 MiB.
+    fn pair() -> [Shard; 2] {
+        pair_with(Now::default(), |config| {
+            config.container_bytes = Some(256 << 20);
+            config.derived_limits =
+                Some(DerivedLimits { client_bytes: 32 * MIB, command_bytes: 4 * MIB });
+        })
+    }
+
+    /// Sends the start of a command of 8 MB.
     fn start_upload(shard: &mut Shard) -> ConnectionId {
-        shard.set_container_bytes(Some(256 << 20));
-        shard.limit_buffers(32 * MIB, 4 * MIB);
         let client = connect(shard);
         shard.received(client, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$8000000\r\n");
         shard.received(client, &vec![0; 2 * MIB]);
@@ -131,7 +138,7 @@ mod tests {
 
     #[test]
     fn shards_take_turns_with_commands_that_are_large_for_their_container() {
-        let [mut first, mut second] = pair(Now::default());
+        let [mut first, mut second] = pair();
         let (early, late) = (start_upload(&mut first), start_upload(&mut second));
         assert!(first.read_capacity(early) > 0);
         assert_eq!(second.read_capacity(late), 0);
@@ -146,7 +153,7 @@ mod tests {
 
     #[test]
     fn a_stalled_client_delays_other_shards_for_a_limited_time() {
-        let [mut first, mut second] = pair(Now::default());
+        let [mut first, mut second] = pair();
         let (stalled, other) = (start_upload(&mut first), start_upload(&mut second));
         assert!(first.read_capacity(stalled) > 0 && second.read_capacity(other) == 0);
         wait(&mut first, ADMITTED_TIME_MAX + 2 * TICK_INTERVAL);
@@ -155,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_shard_that_stays_in_the_queue_delays_others_for_a_limited_time() {
-        let [mut blocked, mut second] = pair(Now::default());
+        let [mut blocked, mut second] = pair();
         let (early, late) = (start_upload(&mut blocked), start_upload(&mut second));
         assert!(blocked.read_capacity(early) > 0 && second.read_capacity(late) == 0);
         wait(&mut second, ADMITTED_TIME_MAX);
@@ -166,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_large_command_waits_for_free_memory_but_not_forever() {
-        let [mut shard, _] = pair(Now::default());
+        let [mut shard, _] = pair();
         let resident_bytes = 240 << 20;
         shard.set_process_stats(ProcessStats {
             id: 1,

@@ -8,7 +8,6 @@ use std::time::Duration;
 use piccolo_admin_api::settings::{Row, Switch, row};
 use piccolo_admin_api::settings_table;
 use piccolo_command::script::ScriptMemoryLimit;
-use piccolo_command::script::timer::ScriptTime;
 use piccolo_resp::parse::Limits;
 use piccolo_store::Policy;
 use piccolo_store::bloom_defaults::{BloomDefaults, ErrorRate};
@@ -19,10 +18,8 @@ use super::output_limits::OutputLimits;
 use super::redis::RedisSettings;
 use super::storable::EVENTS;
 use super::text::normalize;
-use super::{
-    Acks, Atomicity, DEFAULT_SENTINEL_NAME, LeaderPlacement, ListenerSettings, PipelineOrder,
-    ProtectedMode,
-};
+use super::{Acks, Atomicity, LeaderPlacement, ListenerSettings, PipelineOrder, ProtectedMode};
+use crate::shard::config::ShardConfig;
 use crate::shard::protocol::announcement::Endpoints;
 
 macro_rules! shard_settings {
@@ -64,21 +61,25 @@ macro_rules! shard_settings {
         impl Settings {
             const NAMES_WITH_FIELD: &[(&str, &str)] = &[$($($(($name, stringify!($field)),)?)?)*];
 
-            pub(crate) fn new(limits: Limits, password: Option<Vec<u8>>, acks: Acks) -> Self {
+            pub(crate) fn new(config: &ShardConfig) -> Self {
                 Self {
                     $($($($field: default_of($name),)?)?)*
-                    limits,
-                    password,
-                    listeners: ListenerSettings::default(),
-                    acks,
+                    limits: config.limits,
+                    password: config.password.clone(),
+                    listeners: config.listeners,
+                    acks: config.acks,
                     disk: None,
                     is_append_only: false,
                     append_fsync: SyncPolicy::default(),
                     redis: None,
                     event_classes: EventClasses::default(),
-                    sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
-                    endpoints: Endpoints::default(),
-                    script_time_max: ScriptTime::default().max,
+                    sentinel_names: config.sentinel_names.iter().cloned().collect(),
+                    endpoints: Endpoints {
+                        client_host: config.client_host.clone(),
+                        cluster_host: config.cluster_host.clone(),
+                        sentinel_port: config.sentinel_port,
+                    },
+                    script_time_max: config.script_time.max,
                     busy_reply_threshold: None,
                     bloom_defaults: BloomDefaults::STANDARD,
                 }
@@ -185,6 +186,11 @@ impl Settings {
 pub struct StartupSettings(pub(crate) Vec<Setting>);
 
 impl StartupSettings {
+    /// Adds values that override the present ones.
+    pub fn extend(&mut self, later: &Self) {
+        self.0.extend_from_slice(&later.0);
+    }
+
     /// Adds a value in the form of CONFIG SET, if `row` declares such a field or has no flag.
     ///
     /// # Errors

@@ -15,7 +15,6 @@ use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::session::{Pause, Session};
 use crate::shard::context::Context;
 use crate::shard::features::transactions::queue::WatchList;
-use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::encode_command;
 
 pub(crate) const UNCONFIRMED_USERS_ERROR: &str = "CLUSTERDOWN this node cannot confirm its users \
@@ -201,8 +200,7 @@ pub(crate) fn restricted_command(session: &Session, call: &Invocation<'_>) -> Op
 impl Context {
     /// Whether a command that has waited for the lease `since` then may wait longer.
     pub(crate) fn may_await_users(&self, since: Moment) -> bool {
-        self.now.moment.since(since) < self.users.wait_max.unwrap_or(DEADLINE)
-            && self.shutdown_began_at.is_none()
+        self.now.moment.since(since) < self.users.wait_max && self.shutdown_began_at.is_none()
     }
 }
 

@@ -9,8 +9,8 @@ use piccolo_schema::time::Now;
 use piccolo_schema::watch::reply::EditKind;
 use piccolo_store::Entry;
 use piccolo_store::records::Record;
+use piccolo_wal::SyncPolicy;
 use piccolo_wal::message::DiskStatus;
-use piccolo_wal::{DiskSettings, SyncPolicy};
 
 use super::*;
 use crate::shard::features::watchers::polls::answer_watcher_poll;
@@ -142,13 +142,12 @@ fn no_step_spans_an_undecodable_change() {
 #[test]
 fn with_sync_always_a_change_is_reported_once_it_is_durable() {
     let (mut shard, cluster) = (single_shard(NodeId(1), Now::default()), ClusterId(7));
-    let settings = DiskSettings { path: "d".into(), sync: SyncPolicy::Always };
     let sync = |shard: &mut Shard| {
         while shard.take_block(true).is_some() {}
         let synced = shard.slots.feed.disk.as_ref().unwrap().wal.last_nonempty_block_seq();
         shard.on_disk_status(DiskStatus { synced, rewrites: 0, fault: None });
     };
-    shard.enable_wal(&settings, cluster, 1 << 20);
+    shard.add_wal(SyncPolicy::Always, cluster, 1 << 20);
     shard.control(Control::Enter { cluster, create: true });
     sync(&mut shard);
     let (client, mut watched) = (connect(&mut shard), Watched::new(shard));

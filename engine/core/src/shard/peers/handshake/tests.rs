@@ -1,5 +1,3 @@
-use std::sync::Arc;
-
 use piccolo_gossip::Keys;
 use piccolo_ring::group::Lane;
 use piccolo_schema::arena::Arena;
@@ -32,7 +30,7 @@ fn shard(me: NodeId, peer: NodeId, keys: Option<&str>) -> Shard {
     shard.control(Control::Enter { cluster: ClusterId(7), create: false });
     let address = ([127, 0, 0, 1], 7380).into();
     let peers = vec![PeerView { id: peer, address }];
-    shard.control(Control::Members(Arc::new(Members { peers, ..Members::default() })));
+    shard.show_members(Members { peers, ..Members::default() });
     shard
 }
 
@@ -202,14 +200,14 @@ fn versions_overlap_or_the_link_is_refused() {
         [((1, 1), (1, 2), true), ((2, 3), (1, 2), true), ((1, 1), (2, 3), false)]
     {
         let (mut a, mut b) = (single_shard(OPENER, now()), single_shard(HOST, now()));
-        a.set_protocol(opener);
-        b.set_protocol(host);
+        a.env.peers.handshake.protocol_version_range = opener;
+        b.env.peers.handshake.protocol_version_range = host;
         for shard in [&mut a, &mut b] {
             shard.control(Control::Enter { cluster: ClusterId(7), create: false });
         }
         let address = ([127, 0, 0, 1], 7380).into();
         let peers = vec![PeerView { id: HOST, address }];
-        a.control(Control::Members(Arc::new(Members { peers, ..Members::default() })));
+        a.show_members(Members { peers, ..Members::default() });
         let (connection_id, inlink) = (connecting(&mut a)[0], b.accept_link());
         relay(&mut a, connection_id, &mut b, inlink);
         assert_eq!(

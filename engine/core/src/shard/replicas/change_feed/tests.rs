@@ -48,7 +48,8 @@ impl ChangeListener for Mirror {
 impl Mirror {
     fn of(shard: &mut Shard) -> Self {
         let mirror = Self { hasher: shard.env.context.hasher, slots: Arc::default() };
-        shard.set_change_listener(Box::new(mirror.clone()));
+        shard.slots.feed.listeners.push(Box::new(mirror.clone()));
+        shard.slots.update_has_consumers();
         mirror
     }
 

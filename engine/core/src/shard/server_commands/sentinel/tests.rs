@@ -1,4 +1,3 @@
-use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_gossip::State::{self, Alive, Dead, Joining, Leaving};
@@ -7,7 +6,7 @@ use piccolo_schema::time::Now;
 
 use crate::shard::protocol::announcement::Announcement;
 use crate::shard::testing::{connect, leader, send_line, single_shard, wait};
-use crate::shard::{ConnectionId, Control, ListenerKind, Members, NodeView, Shard};
+use crate::shard::{ConnectionId, ListenerKind, Members, NodeView, Shard};
 
 const ADDRESS: &str = "SENTINEL get-master-addr-by-name mymaster";
 
@@ -39,7 +38,7 @@ impl Node {
         for node in &members.nodes[1..] {
             shard.server_commands.announcer.receive(node.id, Announcement::default(), &members);
         }
-        shard.control(Control::Members(Arc::new(members)));
+        shard.show_members(members);
         let client = connect(&mut shard);
         Self(shard, client)
     }
@@ -58,7 +57,7 @@ impl Node {
     }
 
     fn messages_after(&mut self, members: Members) -> String {
-        self.0.control(Control::Members(Arc::new(members)));
+        self.0.show_members(members);
         wait(&mut self.0, Duration::from_secs(1));
         self.send("").replace("*3 message +switch-master ", "")
     }
@@ -124,7 +123,7 @@ fn only_a_majority_wins_a_tie_or_stops_counting_gone_nodes() {
 #[test]
 fn only_the_configured_names_are_known() {
     let mut node = Node::new(members(&[Alive], true));
-    node.0.set_sentinel_names(&["jobs".into(), "cache".into()]);
+    node.0.env.context.settings.sentinel_names = ["jobs".into(), "cache".into()].into();
     assert_eq!(node.send("SENTINEL get-master-addr-by-name cache"), "*2 10.0.0.1 7001");
     assert!(node.send("SENTINEL MASTERS").starts_with("*2 *40 name cache "));
     for subcommand in ["get-master-addr-by-name", "master", "replicas", "sentinels", "ckquorum"] {
