@@ -50,15 +50,18 @@ use std::ops::Range;
 const QUICK_DIVISOR: u64 = 8;
 
 /// Runs `case` for the first eighth of the seeds, or for all with `PICCOLO_WIDE=1`, which
-/// `tests/run` sets. `PICCOLO_SEED=7` runs only that seed, and `PICCOLO_SEEDS=1000` runs that many
-/// from the start of the range.
+/// `tests/run` sets. CI sets `PICCOLO_SEED_ROTATION` instead, which picks one of the seeds.
+/// `PICCOLO_SEED=7` runs only that seed, and `PICCOLO_SEEDS=1000` runs that many from the start of
+/// the range.
 ///
 /// Returns whether the whole range ran. Only then may a test assert that some seed hit a rare
 /// event.
 pub fn for_seeds(name: &str, range: Range<u64>, mut case: impl FnMut(u64)) -> bool {
     let full_range = range.clone();
     let number = |variable| -> Option<u64> { std::env::var(variable).ok()?.parse().ok() };
-    let range = match (number("PICCOLO_SEED"), number("PICCOLO_SEEDS")) {
+    let picked =
+        number("PICCOLO_SEED_ROTATION").map(|it| range.start + it % (range.end - range.start));
+    let range = match (number("PICCOLO_SEED").or(picked), number("PICCOLO_SEEDS")) {
         (Some(seed), _) => seed..seed + 1,
         (None, Some(count)) => range.start..range.start + count,
         (None, None) if number("PICCOLO_WIDE") == Some(1) => range,
@@ -87,8 +90,9 @@ impl Drop for ReplayHint<'_> {
         let Self { name, seed, passed } = self;
         if !*passed {
             // With another number of slots, the same seed gives another cluster.
-            let slots = if cfg!(feature = "few-slots") { "--features few-slots " } else { "" };
-            eprintln!("replay: PICCOLO_SEED={seed} cargo test {slots}-- --include-ignored {name}");
+            let feature = if cfg!(feature = "few-slots") { "few-slots" } else { "slow-suites" };
+            let command = format!("cargo test --features {feature} -- --include-ignored {name}");
+            eprintln!("replay: PICCOLO_SEED={seed} {command}");
         }
     }
 }
