@@ -84,6 +84,11 @@ BENCHMARKS = {
     "guessing": Benchmark(
         "CPU and bytes of scripts with and without guesses", python("bench.guessing"), (NODE, "ss")
     ),
+    "move-out": Benchmark(
+        "the pause of writes and the memory of a move to Valkey",
+        python("bench.move_out"),
+        (NODE, LOADGEN),
+    ),
     "small-changes": Benchmark(
         "cost of APPEND and RENAME on large values", python("bench.small_changes"), (NODE,)
     ),

@@ -5,7 +5,7 @@ Each script runs three times in both clusters, over different numbers of jobs, a
 Fails if a ratio is too high, or if replies or keys differ. The scripts consist of the parts in
 guessing.lua.
 
-  python3 -m tests.bench.guessing RELEASED_PICCOLO [NUMBER ...]
+  python3 -m tests.bench.guessing [--released PROGRAM] [NUMBER ...]
 """
 
 import argparse
@@ -22,7 +22,7 @@ from pathlib import Path
 
 from tests.harness import goals
 from tests.harness.nodes import UNPACED, Node, cluster
-from tests.harness.project import PICCOLO
+from tests.harness.project import PICCOLO, TARGET
 from tests.harness.resp import Client, Refused
 from tests.harness.usage import cpu_s
 
@@ -136,7 +136,11 @@ def judge(what: str, ratios: list[tuple[float, str]]) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--piccolo", default=PICCOLO)
-    parser.add_argument("released", help="the piccolo of release 0.7.0")
+    parser.add_argument(
+        "--released",
+        default=str(TARGET / "released/27d0340c9/piccolo"),
+        help="the piccolo of release 0.7.0; by default the one that `tests/run upgrade` has built",
+    )
     parser.add_argument("numbers", type=int, nargs="*", metavar="NUMBER", help="all by default")
     args = parser.parse_args()
     cpu_ratios, byte_ratios, different = [], [], []

@@ -159,7 +159,7 @@ def measure(options: argparse.Namespace, keys: int, checks: Checks) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("mode", choices=DEFAULT_KEYS)
+    parser.add_argument("mode", choices=DEFAULT_KEYS, nargs="?", default="pause")
     parser.add_argument("--keys", type=int, nargs="+", help="one move for each number")
     parser.add_argument("--members", type=int, default=0, help="of a busy sorted set")
     parser.add_argument("--rate", type=int, default=5000, help="writes a second")
