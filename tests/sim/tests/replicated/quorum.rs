@@ -233,12 +233,37 @@ fn a_replica_that_missed_a_successor_starts_no_era_during_a_partition() {
     });
 }
 
-/// Gossip tells host 0 that both other voters of some slots have restarted, but not that the slots
-/// have new voters.
+/// Gossip tells the first hosts that both other voters of some slots have restarted, but not that
+/// the slots have new voters.
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
-fn a_node_that_sees_most_members_only_in_gossip_starts_no_era() {
-    for_seeds("a_node_that_sees_most_members_only_in_gossip_starts_no_era", SEEDS, |seed| {
+fn a_node_that_sees_live_members_only_in_gossip_starts_no_era() {
+    for_seeds("a_node_that_sees_live_members_only_in_gossip_starts_no_era", 0..3, |seed| {
+        // A minority, a half and a majority.
+        let (side_count, count) = [(1, 5), (3, 6), (4, 7)][seed as usize % 3];
+        let mut world =
+            start_cluster(World::with_replicas(seed, &[1; 7][..count], 3), count, false);
+        for (one, other) in (0..side_count).flat_map(|a| (side_count..count).map(move |b| (a, b))) {
+            world.network.tcp_cuts.extend([(one, other), (other, one)]);
+        }
+        world.run(15 * SECOND);
+        for host in [side_count, side_count + 1] {
+            world.kill(host);
+            world.start(host, &StartMode::Join(vec![count - 1]));
+            world.run(15 * SECOND);
+        }
+        let has_new_era = |host| world.has_logged(host, "in a new era");
+        assert!(!(0..side_count).any(has_new_era), "{}", world.describe());
+        world.network.tcp_cuts.clear();
+        world.run_until("every slot is served", 60 * SECOND, |it| !it.served_by().contains(&None));
+    });
+}
+
+/// As above, but no slot loses a majority, so no write may be lost.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn a_node_without_links_undoes_no_write_after_two_planned_restarts() {
+    for_seeds("a_node_without_links_undoes_no_write_after_two_planned_restarts", SEEDS, |seed| {
         let mut world = start_cluster(World::with_replicas(seed, &[1; 5], 3), 5, false);
         world.network.tcp_cuts.extend((1..5).flat_map(|other| [(0, other), (other, 0)]));
         world.run(15 * SECOND);

@@ -48,8 +48,8 @@ pub(crate) struct QuorumLossRecovery {
     /// This node has a majority, and no unreachable member may return with replicas.
     /// Voters time out only while this holds: unreachable members may be a later majority.
     reaches_all_members: bool,
-    /// Until then, this node may be wrong about the members that it cannot reach, because it has
-    /// recently had no links to most members.
+    /// Until then, this node may be wrong about the members that it cannot reach, because a live
+    /// member has recently been unreachable.
     view_doubtful_until: Moment,
 }
 
@@ -172,17 +172,17 @@ impl QuorumLossRecovery {
     pub(crate) fn recover_lost_slots(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         let (now, has_majority) = (env.context.now.moment, env.context.members.majority);
         self.reaches_all_members = has_majority && !may_member_return_with_replicas(env);
-        if is_cut_off_from_most_members(env) {
+        if has_unreachable_live_member(env) {
             self.view_doubtful_until = now + REGAINED_MAJORITY_HOLD_DOWN;
         }
-        // Unreachable members are not queried, and the slot may have moved to them.
-        if !has_majority || !self.reaches_all_members && now < self.view_doubtful_until {
-            return;
-        }
-        for slot in self.survivor_versions.keys().copied().collect::<Vec<Slot>>() {
+        // Unreachable members are not queried, and a slot may have moved to them.
+        let is_view_reliable = self.reaches_all_members || now >= self.view_doubtful_until;
+        let may_recover = is_view_reliable && !is_left_to_polls(&env.context);
+        let left = self.survivor_versions.keys().copied();
+        for slot in left.filter(|_| has_majority).collect::<Vec<Slot>>() {
             if !self.has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
                 self.survivor_versions.remove(&slot);
-            } else if !is_left_to_polls(&env.context) && self.has_best_replica(slots, env, slot) {
+            } else if may_recover && self.has_best_replica(slots, env, slot) {
                 recover_slot(slots, env, slot);
             }
         }
@@ -349,11 +349,12 @@ fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
         && (nodes.iter().any(|node| gone.contains(&node.id)) || !env.peers.are_all_reachable())
 }
 
-/// Gossip cannot tell this: it may work without TCP, and an isolated node takes many seconds to
-/// declare each member dead.
-fn is_cut_off_from_most_members(env: &ShardEnv) -> bool {
-    let reachable = || 1 + env.peers.ids().filter(|node| env.peers.is_reachable(*node)).count();
-    !env.peers.are_all_reachable() && 2 * reachable() < env.context.members.nodes.len()
+/// Such a member counts toward gossip's majority even if this node is the one that is cut off:
+/// gossip needs no TCP, and an isolated node takes many seconds to declare each member dead.
+fn has_unreachable_live_member(env: &ShardEnv) -> bool {
+    let mut live = env.context.members.nodes.iter().filter(|node| node.state.is_live());
+    !env.peers.are_all_reachable()
+        && live.any(|node| node.id != env.context.me && !env.peers.is_reachable(node.id))
 }
 
 /// Recovers a slot in a new era from the local replica, because the other replicas are permanently
