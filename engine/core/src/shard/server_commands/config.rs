@@ -280,6 +280,11 @@ fn settings(
         if is_redis_server(context)
             && let Some(setting) = Setting::of_directive(name.as_bytes(), args.get(index + 1))
         {
+            if is_stored(context, args, &name) {
+                return Err(failed(
+                    "a stored value overrides it: run `piccolo config unset maxmemory-policy`",
+                ));
+            }
             settings.push(setting);
             continue;
         }
