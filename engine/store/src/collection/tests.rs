@@ -1,5 +1,7 @@
 //! Tests of collections against a model: a simple list of their elements.
 
+use std::ops::Range;
+
 use piccolo_schema::ids::ClusterId;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -8,7 +10,9 @@ use proptest::sample::select;
 use super::block::Block;
 use super::element::{PackedElements, PackedScore, leading_u64};
 use super::page::Page;
-use super::{Collection, CollectionType, Editor, Element, Kind, OwnedCollection, SmallOrLarge};
+use super::{
+    Collection, CollectionType, Editor, Element, Kind, OwnedCollection, SmallOrLarge, StreamItem,
+};
 use crate::KeyHasher;
 
 const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
@@ -28,6 +32,34 @@ fn text(number: usize) -> Vec<u8> {
 
 fn pairs<'a>(elements: impl Iterator<Item = Element<'a>>) -> Vec<Pair> {
     elements.map(|element| (element.name.to_vec(), element.value.to_vec())).collect()
+}
+
+fn stream_pairs<'a>(items: impl Iterator<Item = StreamItem<'a>>) -> Vec<Pair> {
+    items.flat_map(|item| pairs([item.to_element(&mut Vec::new())].into_iter())).collect()
+}
+
+/// The elements at these indices, and the same as they are read backward.
+fn read_range(read: Collection<'_>, indices: Range<usize>) -> [Vec<Pair>; 2] {
+    if read.layout() == Kind::Stream {
+        let stream = read.as_stream();
+        [stream_pairs(stream.range(indices.clone())), stream_pairs(stream.range_back(indices))]
+    } else {
+        [pairs(read.range(indices.clone())), pairs(read.range_back(indices))]
+    }
+}
+
+fn read_all(read: Collection<'_>) -> Vec<Pair> {
+    match read.layout() {
+        Kind::Stream => stream_pairs(read.as_stream().items_from(b"")),
+        _ => pairs(read.iter()),
+    }
+}
+
+fn read_value(read: Collection<'_>, name: &[u8]) -> Option<Vec<u8>> {
+    match read.layout() {
+        Kind::Stream => stream_pairs(read.as_stream().get(name).into_iter()).pop().map(|it| it.1),
+        _ => read.get(name).map(Vec::from),
+    }
 }
 
 fn score((name, value): &Pair) -> f64 {
@@ -54,7 +86,7 @@ fn edit_named((action, name, number): Step, editor: &mut Editor<'_>, model: &mut
     }
     let name = text(name);
     let old = model.iter().position(|pair| pair.0 == name).map(|at| model.remove(at));
-    assert_eq!(editor.read().get(&name), old.as_ref().map(|old| &old.1[..]));
+    assert_eq!(read_value(editor.read(), &name).as_ref(), old.as_ref().map(|old| &old.1));
     let value = match editor.read().layout() {
         _ if action < 2 => return assert_eq!(editor.remove(&name), old.is_some()),
         Kind::SortedSet => {
@@ -83,19 +115,18 @@ fn check(owned: &OwnedCollection, mut model: Vec<Pair>) {
     }
     let read = owned.read();
     Collection::prefetch_all([None, Some(&b""[..]), Some(b"77")].into_iter().map(|it| (read, it)));
-    let mut all = pairs(read.iter());
+    let mut all = read_all(read);
     for start in (0..all.len() + 2).step_by(5) {
-        let mut part: Vec<_> = all.iter().skip(start).take(9).cloned().collect();
-        assert_eq!(pairs(read.range(start..start + 9)), part);
-        part.reverse();
-        assert_eq!(pairs(read.range_back(start..start + 9)), part);
+        let part: Vec<_> = all.iter().skip(start).take(9).cloned().collect();
+        let reversed = part.iter().rev().cloned().collect();
+        assert_eq!(read_range(read, start..start + 9), [part, reversed]);
     }
     match read.layout() {
         Kind::List => {}
         Kind::Stream => {
             model.sort();
             for (index, (name, _)) in model.iter().enumerate() {
-                assert_eq!(read.partition_point(|element| element.name < &name[..]), index);
+                assert_eq!(read.as_stream().count_before(name), index);
             }
         }
         Kind::Hash | Kind::Set => {
@@ -144,7 +175,7 @@ proptest! {
             }
             check(&owned, model.clone());
             Editor::new(&mut replica, &hasher, None).replay(&operations).unwrap();
-            prop_assert_eq!(pairs(replica.read().iter()), pairs(owned.read().iter()));
+            prop_assert_eq!(read_all(replica.read()), read_all(owned.read()));
         }
     }
 }

@@ -96,6 +96,10 @@ fn stored(tables: &Tables) -> Contents {
     for (database, table) in tables.iter() {
         table.walk(&HASHER, 0, |hash, entry| {
             let mut items = match table.collection(hash, entry.key) {
+                Ok(Some(it)) if it.layout() == Kind::Stream => {
+                    let items = it.as_stream().items_from(b"");
+                    items.map(|it| item(it.to_element(&mut Vec::new()), None)).collect()
+                }
                 Ok(it) => it.unwrap().iter_with_expiry().map(|(it, at)| item(it, at)).collect(),
                 Err(_) => vec![(entry.value.to_vec(), Vec::new(), None)],
             };

@@ -124,8 +124,6 @@ proptest! {
             check(&owned, &model);
             check(&replica, &model);
         }
-        let lent = owned.read().iter().map(|it| (it.name.to_vec(), it.value.to_vec()));
-        prop_assert!(lent.eq(model));
     }
 }
 
