@@ -136,6 +136,11 @@ pub struct Shard {
 
 /// Configuration.
 impl Shard {
+    /// Creates a shard that belongs to no cluster yet.
+    pub fn new(config: &ShardConfig, now: Now) -> Self {
+        startup::create_shard(config, now)
+    }
+
     /// Changes the fields that the table of settings declares.
     pub fn apply_settings(&mut self, settings: &StartupSettings) {
         settings.0.iter().for_each(|setting| self.env.context.change_setting(setting));

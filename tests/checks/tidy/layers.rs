@@ -185,7 +185,7 @@ const RESP_CLIENTS: &[&str] = &[
 
 /// The layers of `engine/core/src/shard`, top first. A part may only use parts of a lower layer.
 const SHARD_LAYERS: &[&[&str]] = &[
-    &["turn", "builder"],
+    &["turn", "startup", "config"],
     &["inbound", "probe"],
     &["server_commands"],
     &[CLIENT_SIDE, "maintenance"],

@@ -33,7 +33,6 @@ use piccolo_store::keyspace::settings::CommandSettings;
 use crate::interface::shared::SharedState;
 use crate::interface::{Conditions, ShardReport};
 use crate::lease_grants::Timing;
-use crate::shard::config::ShardConfig;
 use crate::shard::protocol::Kind;
 use crate::shard::protocol::announcement::Announcements;
 use crate::shard::protocol::step::AttemptIds;
@@ -44,7 +43,6 @@ use crate::stats::info::InfoGauges;
 use crate::users::ReadOnlySetting;
 use cache::CacheView;
 use control::Action;
-use derived_limit::DerivedLimit;
 use members::{Members, TargetPlacement};
 use memory::MemoryLimit;
 use settings::{Acks, Setting, Settings};
@@ -130,8 +128,15 @@ pub(crate) struct Context {
 
 impl Context {
     /// Creates the context of a shard that belongs to no cluster yet.
-    pub(crate) fn new(config: &ShardConfig, now: Now) -> Self {
-        let (index, me, shared) = (config.index, config.me, config.shared.clone());
+    pub(crate) fn new(
+        index: u16,
+        me: NodeId,
+        shared: Arc<[SharedCounters]>,
+        settings: Settings,
+        memory: MemoryLimit,
+        locator: Locator,
+        now: Now,
+    ) -> Self {
         let shards = shared.len() as u16;
         let mut context = Self {
             me,
@@ -139,7 +144,7 @@ impl Context {
             shards,
             cluster: ClusterId::NONE,
             hasher: KeyHasher::new(ClusterId::NONE),
-            locator: config.locator.clone(),
+            locator,
             now,
             started_at: now.moment,
             started_at_wall: now.wall,
@@ -150,7 +155,7 @@ impl Context {
             announcements: Arc::default(),
             earlier_grants_end: Moment(0),
             target: Arc::default(),
-            settings: Settings::new(config),
+            settings,
             command_settings: CommandSettings::default(),
             read_only: ReadOnlySetting::default(),
             users: UserView::new(shared[0].users().clone()),
@@ -158,7 +163,7 @@ impl Context {
             is_monitored: false,
             skips_checks: true,
             blocking_script: None,
-            memory: MemoryLimit::new(config.memory_max, config.policy),
+            memory,
             counters: Counters::default(),
             losses: losses::PendingLossWarnings::default(),
             slowlog: Slowlog::new(index, shards),
@@ -171,13 +176,9 @@ impl Context {
             shutdown_began_at: None,
             pops_paused_at: None,
             attempt_ids: AttemptIds::new(me, index),
-            switches: config.switches,
+            switches: Switches::NONE,
         };
-        context.counters.key_sampler.locator.clone_from(&config.locator);
-        context.memory.container_bytes = config.container_bytes;
-        context.memory.derived = config.derived_limits.map(|_| DerivedLimit::default());
-        context.users.wait_max = config.leader_wait;
-        context.users.secure_random = config.secure_random;
+        context.counters.key_sampler.locator.clone_from(&context.locator);
         context.counters.entry_and_byte_totals.databases =
             context.own_state().memory.databases.clone();
         context.counters.expired.fields =

@@ -25,6 +25,7 @@ use crate::shard::mesh::work::{
 };
 use crate::shard::protocol::Kind;
 use crate::shard::slots::siblings::{Sibling, Siblings};
+use crate::shard::startup::configure_wal;
 use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
 use crate::stats::counters::SharedCounters;
 
@@ -37,34 +38,35 @@ pub(super) fn single_shard(me: NodeId, now: Now) -> Shard {
     Shard::new(&ShardConfig::single_shard(me), now)
 }
 
-impl Shard {
-    /// Sends the shard its current view with one change, as its node would.
-    pub(super) fn edit_view(&mut self, edit: impl FnOnce(&mut ClusterView)) {
-        let context = &self.env.context;
-        let mut view = ClusterView {
-            members: context.members.clone(),
-            retired_nodes: context.retired_nodes.clone(),
-            target: context.target.clone(),
-            conditions: context.conditions.clone(),
-            ..ClusterView::default()
-        };
-        edit(&mut view);
-        self.set_view(view);
-    }
+/// Sends the shard its current view with one change, as its node would.
+pub(super) fn edit_view(shard: &mut Shard, edit: impl FnOnce(&mut ClusterView)) {
+    let context = &shard.env.context;
+    let mut view = ClusterView {
+        members: context.members.clone(),
+        retired_nodes: context.retired_nodes.clone(),
+        target: context.target.clone(),
+        conditions: context.conditions.clone(),
+        ..ClusterView::default()
+    };
+    edit(&mut view);
+    shard.set_view(view);
+}
 
-    pub(super) fn show_members(&mut self, members: Members) {
-        self.edit_view(|view| view.members = members.into());
-    }
+pub(super) fn show_members(shard: &mut Shard, members: Members) {
+    edit_view(shard, |view| view.members = members.into());
+}
 
-    /// Gives the shard a new WAL of `cluster`.
-    pub(super) fn add_wal(&mut self, sync: SyncPolicy, cluster: ClusterId, bytes_max: usize) {
-        self.configure_wal(&WalConfig {
+/// Gives the shard a new WAL of `cluster`.
+pub(super) fn add_wal(shard: &mut Shard, sync: SyncPolicy, cluster: ClusterId, bytes_max: usize) {
+    configure_wal(
+        shard,
+        &WalConfig {
             settings: DiskSettings { path: "d".into(), sync },
             cluster,
             unsynced_bytes_max: bytes_max,
             votes: StoredVotes::None,
-        });
-    }
+        },
+    );
 }
 
 /// Two shards of one node that together lead every slot, and have exchanged their routes.

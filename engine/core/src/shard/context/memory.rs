@@ -51,7 +51,7 @@ pub(crate) struct MemoryLimit {
 }
 
 impl MemoryLimit {
-    pub(super) fn new(node_bytes_max: usize, policy: Policy) -> Self {
+    pub(crate) fn new(node_bytes_max: usize, policy: Policy) -> Self {
         Self { node_bytes_max, policy, ..Self::default() }
     }
 

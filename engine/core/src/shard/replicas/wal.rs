@@ -521,13 +521,13 @@ mod tests {
 
     use super::*;
     use crate::shard::slots::siblings::NoSiblings;
-    use crate::shard::testing::{connect, send_line, single_shard, wait};
+    use crate::shard::testing::{add_wal, connect, send_line, single_shard, wait};
     use crate::shard::{ConnectionId, Control, Shard};
 
     /// A shard whose writes wait once a megabyte is not yet durable.
     fn shard(sync: SyncPolicy) -> Shard {
         let (mut shard, cluster) = (single_shard(NodeId(1), Now::default()), ClusterId(7));
-        shard.add_wal(sync, cluster, 1 << 20);
+        add_wal(&mut shard, sync, cluster, 1 << 20);
         shard.control(Control::Enter { cluster, create: true });
         sync_all(&mut shard, None);
         shard
@@ -568,7 +568,7 @@ mod tests {
     /// A shard whose disk has written and fsynced every block so far, but no later one.
     fn idle_shard() -> Shard {
         let (mut shard, cluster) = (single_shard(NodeId(1), Now::default()), ClusterId(7));
-        shard.add_wal(SyncPolicy::EverySecond, cluster, 1 << 20);
+        add_wal(&mut shard, SyncPolicy::EverySecond, cluster, 1 << 20);
         shard.control(Control::Enter { cluster, create: true });
         shard.turn();
         let last = std::iter::from_fn(|| shard.take_block(false)).last().unwrap();

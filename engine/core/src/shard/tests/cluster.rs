@@ -14,7 +14,7 @@ use piccolo_schema::link::{Welcome, write_welcome};
 use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Now;
 
-use crate::shard::testing::{connect, single_shard};
+use crate::shard::testing::{connect, show_members, single_shard};
 use crate::shard::{Action, ConnectionId, Control, Members, NodeView, PeerView, Shard, protocol};
 use crate::simulation::Switches;
 
@@ -104,7 +104,7 @@ impl Cluster {
             let peers = others.map(|id| PeerView { id, address: address(id) }).collect();
             let members = Members { peers, features: SUPPORTED, ..Members::default() };
             cluster.shard(node).control(Control::Enter { cluster: ClusterId(7), create: false });
-            cluster.shard(node).show_members(members);
+            show_members(cluster.shard(node), members);
         }
         for node in NODES {
             cluster.connect_links(node);
@@ -132,14 +132,14 @@ impl Cluster {
         };
         let nodes = NODES.into_iter().zip(states).map(view).collect();
         let members = Members { nodes, ..Members::clone(&self.shard(node).env.context.members) };
-        self.shard(node).show_members(members);
+        show_members(self.shard(node), members);
     }
 
     /// Tells `node` that `peer` has left.
     pub(super) fn remove_peer(&mut self, node: NodeId, peer: NodeId) {
         let mut members = Members::clone(&self.shard(node).env.context.members);
         members.peers.retain(|it| it.id != peer);
-        self.shard(node).show_members(members);
+        show_members(self.shard(node), members);
     }
 
     pub(super) fn set_switches(&mut self, switches: Switches) {
@@ -149,7 +149,7 @@ impl Cluster {
     pub(super) fn pause_pops(&mut self, node: NodeId, paused: bool) {
         let mut members = Members::clone(&self.shard(node).env.context.members);
         members.is_about_to_depart = paused;
-        self.shard(node).show_members(members);
+        show_members(self.shard(node), members);
     }
 
     pub(super) fn have_pops_ended(&mut self, node: NodeId) -> bool {
@@ -162,7 +162,7 @@ impl Cluster {
         for other in NODES.into_iter().filter(|id| *id != node) {
             let mut members = Members::clone(&self.shard(other).env.context.members);
             members.over.insert(node);
-            self.shard(other).show_members(members);
+            show_members(self.shard(other), members);
         }
     }
 

@@ -9,6 +9,7 @@ use piccolo_schema::slot_message::Records;
 
 use super::cluster::{A, B, C, Cluster, requests, slot};
 use super::messaging::call_at;
+use crate::shard::testing::{edit_view, show_members};
 use crate::shard::{Members, TargetPlacement};
 
 /// `A` leads, `C` is up to date, and `B` needs a snapshot, which `A` sends with its next turns.
@@ -32,7 +33,7 @@ fn cluster_before_snapshot() -> Cluster {
         settled: true,
         leaving: false,
     };
-    cluster.shard(A).edit_view(|view| view.target = target.into());
+    edit_view(cluster.shard(A), |view| view.target = target.into());
     cluster
 }
 
@@ -67,7 +68,7 @@ fn a_damaged_leader_sends_a_snapshot_only_once_the_intact_replica_is_gone() {
     assert_eq!(snapshots_sent_after(&mut cluster, 2600), 0);
     let mut members = Members::clone(&cluster.shard(A).env.context.members);
     members.gone.insert(C);
-    cluster.shard(A).show_members(members);
+    show_members(cluster.shard(A), members);
     assert_eq!(snapshots_sent_after(&mut cluster, 300), 1);
 }
 

@@ -15,6 +15,7 @@ use super::backup;
 use super::cluster::{A, B, C, Cluster, Connection, Pipe, replies, requests};
 use super::messaging::{call, call_at, read, submit};
 use crate::shard::replicas::system_keys::{for_each_system_entry, is_transaction_key};
+use crate::shard::testing::add_wal;
 use crate::simulation::Switches;
 
 const ALL: &[NodeId] = &[A, B, C];
@@ -35,7 +36,7 @@ fn cluster(disks: &[NodeId], sync: SyncPolicy) -> Cluster {
     for &node in disks {
         cluster.set_states(node, [Alive; 3]);
         let shard = cluster.shard(node);
-        shard.add_wal(sync, ClusterId(7), 64 << 20);
+        add_wal(shard, sync, ClusterId(7), 64 << 20);
         shard.slots.feed.disk.as_mut().unwrap().replay = None;
     }
     for key in ["a", "b", "c", "k"] {

@@ -11,6 +11,7 @@ use piccolo_wal::message::DiskStatus;
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use super::messaging::{call, call_at, read, submit};
 use crate::shard::features::transactions::leader::locks::Locks;
+use crate::shard::testing::add_wal;
 use crate::simulation::Switches;
 
 /// More rounds than any transaction here takes.
@@ -179,7 +180,7 @@ fn a_transaction_commits_if_its_intent_takes_longer_than_locks_and_requests_last
         for line in ["MULTI", "INCR b", "INCR k"] {
             call(&mut cluster, client, line);
         }
-        cluster.shard(A).add_wal(SyncPolicy::Always, ClusterId(7), 64 << 20);
+        add_wal(cluster.shard(A), SyncPolicy::Always, ClusterId(7), 64 << 20);
         cluster.shard(A).slots.feed.disk.as_mut().unwrap().replay = None;
         // Each write is a block, and the disk takes two blocks a second.
         (0..16).for_each(|_| _ = call_at(&mut cluster, A, "INCR {k}earlier"));
@@ -201,7 +202,7 @@ fn a_transaction_waits_for_the_fsync_of_a_follower_and_a_plain_write_does_not() 
     for switches in BOTH_COMMITS {
         let mut cluster = cluster();
         cluster.set_switches(switches);
-        cluster.shard(B).add_wal(SyncPolicy::EverySecond, ClusterId(7), 64 << 20);
+        add_wal(cluster.shard(B), SyncPolicy::EverySecond, ClusterId(7), 64 << 20);
         cluster.shard(B).slots.feed.disk.as_mut().unwrap().replay = None;
         let fsync = |cluster: &mut Cluster| {
             while let Some(block) = cluster.shard(B).take_block(false) {

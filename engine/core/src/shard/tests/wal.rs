@@ -23,7 +23,7 @@ use piccolo_wal::replay::{Replay, ReplayedSlot};
 use piccolo_wal::simulated::Disk;
 use piccolo_wal::{Block, Directory, SyncPolicy, WalLoader, Writer};
 
-use crate::shard::testing::{connect, send_line, single_shard};
+use crate::shard::testing::{add_wal, connect, send_line, single_shard};
 use crate::shard::{Control, Shard};
 
 const CLUSTER: ClusterId = ClusterId(7);
@@ -67,7 +67,7 @@ impl Follower {
     fn new(sync: SyncPolicy) -> Self {
         let (now, disk) = (Now::default(), Disk::default());
         let mut shard = single_shard(ME, now);
-        shard.add_wal(sync, CLUSTER, UNSYNCED_BYTES_MAX);
+        add_wal(&mut shard, sync, CLUSTER, UNSYNCED_BYTES_MAX);
         shard.control(Control::Enter { cluster: CLUSTER, create: false });
         let mut opening = WalLoader::new(disk.clone(), "a").unwrap();
         opening.segment_bytes = UNSYNCED_BYTES_MAX as u64;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use piccolo_admin_api::settings::{Row, Switch, row};
 use piccolo_admin_api::settings_table;
 use piccolo_command::script::ScriptMemoryLimit;
+use piccolo_command::script::timer::ScriptTime;
 use piccolo_resp::parse::Limits;
 use piccolo_store::Policy;
 use piccolo_store::bloom_defaults::{BloomDefaults, ErrorRate};
@@ -18,8 +19,10 @@ use super::output_limits::OutputLimits;
 use super::redis::RedisSettings;
 use super::storable::EVENTS;
 use super::text::normalize;
-use super::{Acks, Atomicity, LeaderPlacement, ListenerSettings, PipelineOrder, ProtectedMode};
-use crate::shard::config::ShardConfig;
+use super::{
+    Acks, Atomicity, DEFAULT_SENTINEL_NAME, LeaderPlacement, ListenerSettings, PipelineOrder,
+    ProtectedMode,
+};
 use crate::shard::protocol::announcement::Endpoints;
 
 macro_rules! shard_settings {
@@ -61,25 +64,21 @@ macro_rules! shard_settings {
         impl Settings {
             const NAMES_WITH_FIELD: &[(&str, &str)] = &[$($($(($name, stringify!($field)),)?)?)*];
 
-            pub(crate) fn new(config: &ShardConfig) -> Self {
+            pub(crate) fn new(limits: Limits, password: Option<Vec<u8>>, acks: Acks) -> Self {
                 Self {
                     $($($($field: default_of($name),)?)?)*
-                    limits: config.limits,
-                    password: config.password.clone(),
-                    listeners: config.listeners,
-                    acks: config.acks,
+                    limits,
+                    password,
+                    listeners: ListenerSettings::default(),
+                    acks,
                     disk: None,
                     is_append_only: false,
                     append_fsync: SyncPolicy::default(),
                     redis: None,
                     event_classes: EventClasses::default(),
-                    sentinel_names: config.sentinel_names.iter().cloned().collect(),
-                    endpoints: Endpoints {
-                        client_host: config.client_host.clone(),
-                        cluster_host: config.cluster_host.clone(),
-                        sentinel_port: config.sentinel_port,
-                    },
-                    script_time_max: config.script_time.max,
+                    sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
+                    endpoints: Endpoints::default(),
+                    script_time_max: ScriptTime::default().max,
                     busy_reply_threshold: None,
                     bloom_defaults: BloomDefaults::STANDARD,
                 }

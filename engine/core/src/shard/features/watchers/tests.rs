@@ -14,7 +14,7 @@ use piccolo_wal::message::DiskStatus;
 
 use super::*;
 use crate::shard::features::watchers::polls::answer_watcher_poll;
-use crate::shard::testing::{connect, leader, send_line, single_shard};
+use crate::shard::testing::{add_wal, connect, leader, send_line, single_shard};
 use crate::shard::{Control, Shard};
 
 /// A shard and a watcher that polls it.
@@ -147,7 +147,7 @@ fn with_sync_always_a_change_is_reported_once_it_is_durable() {
         let synced = shard.slots.feed.disk.as_ref().unwrap().wal.last_nonempty_block_seq();
         shard.on_disk_status(DiskStatus { synced, rewrites: 0, fault: None });
     };
-    shard.add_wal(SyncPolicy::Always, cluster, 1 << 20);
+    add_wal(&mut shard, SyncPolicy::Always, cluster, 1 << 20);
     shard.control(Control::Enter { cluster, create: true });
     sync(&mut shard);
     let (client, mut watched) = (connect(&mut shard), Watched::new(shard));

@@ -9,7 +9,7 @@ use piccolo_schema::time::{Moment, Now};
 use crate::shard::Shard;
 use crate::shard::context::control::{Action, Control};
 use crate::shard::context::members::{Members, PeerView};
-use crate::shard::testing::single_shard;
+use crate::shard::testing::{show_members, single_shard};
 use crate::shard::transport::ConnectionId;
 
 const ONE: &str = "00112233445566778899aabbccddeeff";
@@ -30,7 +30,7 @@ fn shard(me: NodeId, peer: NodeId, keys: Option<&str>) -> Shard {
     shard.control(Control::Enter { cluster: ClusterId(7), create: false });
     let address = ([127, 0, 0, 1], 7380).into();
     let peers = vec![PeerView { id: peer, address }];
-    shard.show_members(Members { peers, ..Members::default() });
+    show_members(&mut shard, Members { peers, ..Members::default() });
     shard
 }
 
@@ -207,7 +207,7 @@ fn versions_overlap_or_the_link_is_refused() {
         }
         let address = ([127, 0, 0, 1], 7380).into();
         let peers = vec![PeerView { id: HOST, address }];
-        a.show_members(Members { peers, ..Members::default() });
+        show_members(&mut a, Members { peers, ..Members::default() });
         let (connection_id, inlink) = (connecting(&mut a)[0], b.accept_link());
         relay(&mut a, connection_id, &mut b, inlink);
         assert_eq!(

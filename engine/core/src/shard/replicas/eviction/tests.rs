@@ -7,7 +7,7 @@ use super::*;
 
 use super::out_of_memory::VISITS_PER_COMMAND_MAX;
 use crate::shard::context::TICK_INTERVAL;
-use crate::shard::testing::{configure, connect, leader, pair, wait};
+use crate::shard::testing::{configure, connect, leader, pair, show_members, wait};
 use crate::shard::transport::ConnectionId;
 use crate::shard::{Shard, protocol};
 
@@ -268,7 +268,7 @@ fn a_value_that_does_not_fit_another_node_evicts_nothing() {
     let (mut shard, client) = shard(Policy::AllLru);
     send_command(&mut shard, client, &[b"SET", b"small", b"v"]);
     let members = Members { least_room: Some(1 << 20), ..Members::default() };
-    shard.show_members(members);
+    show_members(&mut shard, members);
     let output = send_command(&mut shard, client, &[b"SET", b"k", &vec![b'x'; LIMIT / 2]]);
     assert!(output.starts_with(b"-OOM this write exceeds"), "{}", output.escape_ascii());
     let grow = [&b"SETRANGE"[..], b"k", b"2000000", b"x"];
@@ -444,7 +444,7 @@ fn after_a_lowered_limit_only_a_lasting_excess_of_a_peer_is_evicted() {
     // The only voter stands in for a peer.
     let full = [(shard.env.context.me, 170)].into();
     let members = Members { full, ..Members::clone(&shard.env.context.members) };
-    shard.show_members(members);
+    show_members(&mut shard, members);
     wait(&mut shard, TICK_INTERVAL);
     assert_eq!(settle(&mut shard), fitting);
     wait(&mut shard, PEER_REPORT_DELAY);

@@ -5,7 +5,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Now;
 
 use crate::shard::protocol::announcement::Announcement;
-use crate::shard::testing::{connect, leader, send_line, single_shard, wait};
+use crate::shard::testing::{connect, leader, send_line, show_members, single_shard, wait};
 use crate::shard::{ConnectionId, ListenerKind, Members, NodeView, Shard};
 
 const ADDRESS: &str = "SENTINEL get-master-addr-by-name mymaster";
@@ -38,7 +38,7 @@ impl Node {
         for node in &members.nodes[1..] {
             shard.server_commands.announcer.receive(node.id, Announcement::default(), &members);
         }
-        shard.show_members(members);
+        show_members(&mut shard, members);
         let client = connect(&mut shard);
         Self(shard, client)
     }
@@ -57,7 +57,7 @@ impl Node {
     }
 
     fn messages_after(&mut self, members: Members) -> String {
-        self.0.show_members(members);
+        show_members(&mut self.0, members);
         wait(&mut self.0, Duration::from_secs(1));
         self.send("").replace("*3 message +switch-master ", "")
     }
