@@ -73,7 +73,13 @@ impl Gossip {
         match Succession::of(&update, known) {
             Succession::ByPrecedence => {}
             Succession::Replaces { generation } => return self.replace(now, update, generation),
-            Succession::Reserved | Succession::Conflicting => return,
+            Succession::Reserved => {
+                if let Some(generation) = self.record_witness(sender, &update) {
+                    self.replace(now, update, generation);
+                }
+                return;
+            }
+            Succession::Conflicting => return,
         }
         match update.cmp_precedence(known) {
             Ordering::Less => return,

@@ -83,6 +83,25 @@ impl Gossip {
         None
     }
 
+    /// Records that `sender` lists a node to which this member refuses an absent voter's name.
+    /// Returns the generation of a takeover once this member and those senders are most members.
+    ///
+    /// This member may have missed that the voter left, which the others have since forgotten. They
+    /// reserve the name for the new voter in turn, so otherwise neither side would ever yield.
+    pub(super) fn record_witness(&mut self, sender: NodeId, update: &Member) -> Option<u64> {
+        let holder = self.table.get(&update.name).filter(|it| !it.state.is_live())?;
+        if !update.is_durable_voter() || !update.state.is_live() {
+            return None;
+        }
+        let refusal = self.takeovers.sent.of_node_mut(update.id)?;
+        refusal.witnesses.insert(sender);
+        let counts = |it: &&Member| it.is_name_reserved() && !self.table.retired.contains(&it.id);
+        let members = || self.table.iter().filter(counts);
+        let agreeing =
+            members().filter(|it| it.id == self.id || refusal.witnesses.contains(&it.id));
+        (2 * agreeing.count() > members().count()).then(|| update.generation_taking_over(holder))
+    }
+
     /// Checks the name of a sender that considers itself a member, as one does that has resumed
     /// from a roster. Returns whether a refusal or a takeover has consumed the message.
     pub(super) fn intercept_namesake(

@@ -1,6 +1,6 @@
 //! The names of durable voters: restarts, takeovers by other data directories, and rollbacks.
 
-use piccolo_gossip::{Event, Fatal, Gossip, NameFault, Roster};
+use piccolo_gossip::{Config, Event, Fatal, Gossip, NameFault, Roster};
 use piccolo_schema::features::{DATA_DIRECTORY, STORES_VOTES, SUPPORTED};
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
@@ -238,6 +238,35 @@ fn a_takeover_reaches_absent_members_and_outranks_the_old_directory() {
         assert_refused(&world, 0, 4, NameFault::Reserved);
         (1..5).for_each(|by| allow_takeover(&mut world, by, directory.last_instance));
         assert_all_meet(&mut world, 8);
+    });
+}
+
+#[test]
+#[ignore = "needs more time than `cargo test` has"]
+fn a_member_that_missed_a_forgotten_leave_accepts_the_new_voter_from_a_majority() {
+    let name = "a_member_that_missed_a_forgotten_leave_accepts_the_new_voter_from_a_majority";
+    for_seeds(name, 0..16, |seed| {
+        let config = Config { left_memory: seconds(30), ..Config::default() };
+        let mut world = World::cluster_with(seed, 5, 0.02, config);
+        (0..5).for_each(|index| become_voter(&mut world, index));
+        let [_, absent] = [0, 4].map(|index| crash(&mut world, index));
+        world.run(seconds(20));
+        world.with_gossip(1, |gossip, now| gossip.leave(now, false));
+        let has_forgotten = |it: &World| [2, 3].map(|by| it.member_seen_by(by, "n1")) == [None; 2];
+        assert!(world.run_until(seconds(120), has_forgotten));
+        world.crash(1);
+        let seeds = [world.gossip(2).me().peer];
+        let new = world.add("n1", &seeds);
+        start_empty(&mut world, new);
+        world.run(seconds(5));
+        become_voter(&mut world, new);
+        // Nodes 2 and 4 are only two of the five members that node 4 knows.
+        world.nodes[3].side = 1;
+        restart(&mut world, 4, &absent);
+        world.run(seconds(40));
+        assert_refused(&world, new, 4, NameFault::Reserved);
+        world.nodes[3].side = 0;
+        assert_all_meet(&mut world, 60);
     });
 }
 
