@@ -408,7 +408,7 @@ fn a_node_that_leaves_while_another_is_dead_loses_nothing_of_its_own() {
     });
 }
 
-/// Nodes are replaced one by one without a graceful leave. Long-dead nodes must not count against
+/// Nodes are replaced one by one without a graceful leave. Retired nodes must not count against
 /// the majority that recovers slots. Each seed lasts four grace periods.
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
@@ -424,6 +424,8 @@ fn every_slot_recovers_when_nodes_are_lost_one_by_one() {
             world.settle(60 * SECOND);
             world.kill(victim);
             world.settle(120 * SECOND);
+            let line = format!("node-{victim} is retired");
+            world.run_until("it retires", 10 * SECOND, |it| it.has_logged(victim + 2, &line));
         }
     });
 }
