@@ -33,7 +33,7 @@ affected_stages() {
     age=$(commits_since_change "${folders[@]}")
     if [ -n "$age" ]; then
       own+=("$age ${set_of[$name]} $name")
-    elif [ "${kind_of[$name]}" = nodes ]; then
+    else
       by_core+=("$name")
     fi
   done

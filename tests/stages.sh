@@ -5,7 +5,7 @@
 # Cargo commands name no package where they can: another selection of packages enables other
 # features of the dependencies, and so rebuilds them.
 
-# What every stage with real processes depends on, besides its own folders.
+# What every stage depends on, besides its own folders.
 readonly CORE_FOLDERS=(engine gossip ring schema common Cargo.toml Cargo.lock tests/harness)
 
 # Each release that a cluster can be upgraded from, and its commit.
@@ -333,8 +333,9 @@ released_program() {
   echo "$tree/piccolo"
 }
 
-stage upgrade 35 nodes "a rolling upgrade under load from each release (root)"
-folders tests/system/upgrade.rs tests/suites/load schema/src
+stage upgrade 35 nodes "a rolling upgrade under load from the last release (root)"
+folders tests/system/upgrade.rs tests/suites/load
+folders schema/src gossip/src/protocol engine/core/src/shard/protocol
 stage_upgrade() {
   local release
   need_root
@@ -538,7 +539,8 @@ stage_assertions() {
     acceptance:: messaging:: native_pubsub::
   run_test simulated --ignored three_nodes_form_a_cluster_and_serve_all
   cargo test --locked "${TESTED_PACKAGES[@]}" --features slow-suites --test replicated -- \
-    --ignored a_command_without_a_leader_is_refused_after_the_leader_wait
+    --ignored a_command_without_a_leader_is_refused_after_the_leader_wait | tee "$scratch/log"
+  grep -q ' 1 passed' "$scratch/log"
 }
 
 stage tour 12 cargo "the player's traces with bugs are current; with --full, the exercises work"

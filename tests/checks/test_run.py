@@ -80,6 +80,7 @@ def test_the_arguments_select_the_stages(command, stages):
         "tests/run --changed --minutes=soon",
         "tests/run --changed tool",
         "tests/run --minutes=5",
+        "tests/run --changed --minutes=5 --list",
     ],
 )
 def test_a_wrong_argument_is_refused(command):
@@ -94,10 +95,10 @@ def test_a_wrong_argument_is_refused(command):
         (["tests/gateway"], 0, "gateway"),
         (["docs", "tool", "gateway"], 0, "gateway tool manual"),
         (["gateway", "tool", "docs"], 0, "manual tool gateway"),
-        (["core"], 0, "gateway tool"),
-        (["core"], 1, "tool gateway"),
-        (["tool", "core"], 0, "tool gateway"),
-        (["tool", "core"], 1, "tool gateway"),
+        (["core"], 0, "gateway tool manual"),
+        (["core"], 1, "tool manual gateway"),
+        (["tool", "core"], 0, "tool gateway manual"),
+        (["tool", "core"], 1, "tool manual gateway"),
     ],
 )
 def test_the_latest_changes_come_first_and_the_core_rotates(commits, rotation, stages):
