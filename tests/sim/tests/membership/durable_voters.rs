@@ -251,10 +251,13 @@ fn a_member_that_missed_a_forgotten_leave_accepts_the_new_voter_from_a_majority(
         (0..5).for_each(|index| become_voter(&mut world, index));
         let [_, absent] = [0, 4].map(|index| crash(&mut world, index));
         world.run(seconds(20));
-        world.with_gossip(1, |gossip, now| gossip.leave(now, false));
+        world.with_gossip(1, |gossip, now| {
+            gossip.leave(now, false);
+            gossip.finish_leave(now);
+        });
         let has_forgotten = |it: &World| [2, 3].map(|by| it.member_seen_by(by, "n1")) == [None; 2];
-        assert!(world.run_until(seconds(120), has_forgotten));
         world.crash(1);
+        assert!(world.run_until(seconds(120), has_forgotten));
         let seeds = [world.gossip(2).me().peer];
         let new = world.add("n1", &seeds);
         start_empty(&mut world, new);
