@@ -32,11 +32,11 @@ fn fill(world: &mut World, keys: usize) {
 }
 
 /// A fourth node has just started, whose disk needs about nine seconds for its replicas.
-fn begin_join(seed: u64) -> World {
+fn begin_join(seed: u64, segment_bytes: u64) -> World {
     let mut world = World::with_replicas(seed, &[1, 2, 1, 1 + 2 * (seed % 2) as u16], 3);
     for host in 0..=JOINER {
         world.give_drive(host, Persistence::Keys, SyncPolicy::EverySecond);
-        world.drive(host).segment_bytes = Some(1 << 20);
+        world.drive(host).segment_bytes = Some(segment_bytes);
         world.hosts[host].memory.0 = (seed as usize % 2) << 30;
     }
     start_all(&mut world, JOINER);
@@ -61,7 +61,10 @@ fn held_bytes(world: &mut World, host: usize) -> u64 {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_slow_disk_gets_each_replica_once_and_stays_healthy() {
     for_seeds("a_slow_disk_gets_each_replica_once_and_stays_healthy", SEEDS, |seed| {
-        let mut world = begin_join(seed);
+        // As in a real node, the limit on unsynced bytes is far above the learners' window of 1 MiB
+        // in each shard. The disk needs a second for those windows.
+        let mut world = begin_join(seed, 16 << 20);
+        world.drive(JOINER).bytes_per_second *= u64::from(world.hosts[JOINER].shards);
         world.run(3 * SECOND);
         world.settle(15 * SECOND);
         assert!(!has_warned(&world, JOINER, "disk"), "{:?}", world.warnings);
@@ -77,7 +80,7 @@ fn a_disk_that_hangs_in_a_join_gets_no_more_than_its_window_and_is_reported() {
         "a_disk_that_hangs_in_a_join_gets_no_more_than_its_window_and_is_reported",
         SEEDS,
         |seed| {
-            let mut world = begin_join(seed);
+            let mut world = begin_join(seed, 1 << 20);
             let _thresholds = LowThresholds::enable();
             world.run_until("slots arrive", 10 * SECOND, |world| sent_bytes(world) > 1 << 20);
             world.set_fsync_time(JOINER, HANGING);
@@ -101,7 +104,7 @@ fn the_progress_of_a_join_counts_each_slot_once_and_the_missing_bytes() {
         "the_progress_of_a_join_counts_each_slot_once_and_the_missing_bytes",
         SEEDS,
         |seed| {
-            let mut world = begin_join(seed);
+            let mut world = begin_join(seed, 1 << 20);
             // A leader transfer that times out on a slower disk is repeated, and counts again.
             world.drive(JOINER).bytes_per_second *= 4;
             let (mut total_max, mut replicas_max, mut bytes_max) = (0, 0, 0);
