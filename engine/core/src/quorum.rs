@@ -1,13 +1,5 @@
 //! The quorum of members. The voters of a slot have a majority of their own, in `piccolo_ring`.
 
-use std::time::Duration;
-
-/// How long a regained majority must last before it counts. A partitioned node considers all others
-/// dead, and finds them again one by one. The first few must not be a reason to recreate slots
-/// empty that the others still serve. Two halves of 500 nodes converge within 9.8 s (`sim
-/// membership --partition`).
-pub(crate) const REGAINED_MAJORITY_HOLD_DOWN: Duration = Duration::from_secs(10);
-
 /// What exactly half of the members amounts to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Tie {

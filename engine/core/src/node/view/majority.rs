@@ -1,9 +1,17 @@
 //! The majority of members, and how long a regained one must last before the node may act on it.
 
+use std::time::Duration;
+
 use piccolo_schema::time::Moment;
 
 use crate::node::NodeState;
-use crate::quorum::{REGAINED_MAJORITY_HOLD_DOWN, Tie, is_quorum};
+use crate::quorum::{Tie, is_quorum};
+
+/// How long a regained majority must last before it counts. A partitioned node considers all others
+/// dead, and finds them again one by one. The first few must not be a reason to recreate slots
+/// empty that the others still serve. Two halves of 500 nodes converge within 9.8 s (`sim
+/// membership --partition`).
+const REGAINED_MAJORITY_HOLD_DOWN: Duration = Duration::from_secs(10);
 
 /// Tracks whether this node sees a majority of the members, and from when it may act on that.
 #[derive(Debug, Default)]
@@ -44,8 +52,6 @@ pub(super) fn are_most_members_live(state: &NodeState) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     /// Without the hold-down, `PICCOLO_SEED=18 a_node_cut_off_for_a_minute_converges` loses the

@@ -11,7 +11,6 @@ use piccolo_schema::slot_message::{Body, Changes, Config, SlotMessage};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
-use crate::quorum::REGAINED_MAJORITY_HOLD_DOWN;
 use crate::shard::context::Context;
 use crate::shard::context::losses::Loss;
 use crate::shard::context::members::{Members, PollMode};
@@ -48,9 +47,6 @@ pub(crate) struct QuorumLossRecovery {
     /// This node has a majority, and no unreachable member may return with replicas.
     /// Voters time out only while this holds: unreachable members may be a later majority.
     reaches_all_members: bool,
-    /// Until then, this node may be wrong about the members that it cannot reach, because a live
-    /// member has recently been unreachable.
-    view_doubtful_until: Moment,
 }
 
 /// A successor that may refuse its vote: if its previous instance led the slot, it waits for the
@@ -167,22 +163,21 @@ impl QuorumLossRecovery {
     }
 
     /// Starts a new era in each slot that has permanently lost its quorum, if this node has the
-    /// best replica. Needs a majority of the members, and recovers nothing if recovery polls are in
-    /// use.
+    /// best replica. Recovers nothing if recovery polls are in use.
+    ///
+    /// A majority of the members is not enough. This node's replica may be outdated, and the slot
+    /// may have moved to exactly the members that this node cannot reach.
     pub(crate) fn recover_lost_slots(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
-        let (now, has_majority) = (env.context.now.moment, env.context.members.majority);
-        self.reaches_all_members = has_majority && !may_member_return_with_replicas(env);
-        if has_unreachable_live_member(env) {
-            self.view_doubtful_until = now + REGAINED_MAJORITY_HOLD_DOWN;
-        }
-        // Unreachable members are not queried, and a slot may have moved to them.
-        let is_view_reliable = self.reaches_all_members || now >= self.view_doubtful_until;
-        let may_recover = is_view_reliable && !is_left_to_polls(&env.context);
+        self.reaches_all_members =
+            env.context.members.majority && !may_member_return_with_replicas(env);
         let left = self.survivor_versions.keys().copied();
-        for slot in left.filter(|_| has_majority).collect::<Vec<Slot>>() {
+        for slot in left.filter(|_| env.context.members.majority).collect::<Vec<Slot>>() {
             if !self.has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
                 self.survivor_versions.remove(&slot);
-            } else if may_recover && self.has_best_replica(slots, env, slot) {
+            } else if self.reaches_all_members
+                && !is_left_to_polls(&env.context)
+                && self.has_best_replica(slots, env, slot)
+            {
                 recover_slot(slots, env, slot);
             }
         }
@@ -347,14 +342,6 @@ fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
     let Members { nodes, gone, .. } = &*env.context.members;
     has_replication_factor_above_one(&env.context)
         && (nodes.iter().any(|node| gone.contains(&node.id)) || !env.peers.are_all_reachable())
-}
-
-/// Such a member counts toward gossip's majority even if this node is the one that is cut off:
-/// gossip needs no TCP, and an isolated node takes many seconds to declare each member dead.
-fn has_unreachable_live_member(env: &ShardEnv) -> bool {
-    let mut live = env.context.members.nodes.iter().filter(|node| node.state.is_live());
-    !env.peers.are_all_reachable()
-        && live.any(|node| node.id != env.context.me && !env.peers.is_reachable(node.id))
 }
 
 /// Recovers a slot in a new era from the local replica, because the other replicas are permanently
