@@ -151,6 +151,8 @@ pub struct Gossip {
     refuses_old_members: bool,
     /// The cluster has retired this node, and has not stored its return.
     is_retired: bool,
+    /// After its return, the node may still list members that have left meanwhile.
+    outdated_until: Moment,
     cluster_names: ClusterNames,
     /// `None` unless the caller has set them: this node then compares none.
     passwords: Option<Passwords>,
@@ -255,6 +257,7 @@ impl Gossip {
             locator_conflict: None,
             refuses_old_members: false,
             is_retired: false,
+            outdated_until: Moment(0),
             cluster_names: ClusterNames::default(),
             passwords: None,
             refused: None,

@@ -1,7 +1,7 @@
 //! The nodes that were refused the name of a durable voter, as both sides remember them. The
 //! protocol steps are in `gossip/takeover.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -42,8 +42,6 @@ pub struct NameRefusal {
     pub since: Moment,
     pub(crate) cluster: ClusterId,
     pub(crate) repeated_at: Moment,
-    /// The members that list the refused node as a live durable voter.
-    pub(crate) witnesses: BTreeSet<NodeId>,
 }
 
 /// The refusals that this node has sent and received, and the takeovers that it may grant.
@@ -67,16 +65,7 @@ impl NameRefusal {
         (address, id): (SocketAddr, NodeId),
         cluster: ClusterId,
     ) -> Self {
-        Self {
-            fault,
-            holder,
-            id,
-            address,
-            since: now,
-            cluster,
-            repeated_at: now,
-            witnesses: BTreeSet::new(),
-        }
+        Self { fault, holder, id, address, since: now, cluster, repeated_at: now }
     }
 
     pub(crate) fn is_recent(&self, now: Moment) -> bool {
@@ -102,7 +91,6 @@ impl Refusals {
             && before.holder.id == refusal.holder.id
         {
             refusal.since = before.since;
-            refusal.witnesses = before.witnesses;
         }
         if self.0.len() >= REFUSALS_MAX
             && let Some(oldest) = self.iter().min_by_key(|it| it.repeated_at).map(|it| it.id)
@@ -110,10 +98,6 @@ impl Refusals {
             self.0.remove(&oldest);
         }
         self.0.insert(refusal.id, refusal);
-    }
-
-    pub(crate) fn of_node_mut(&mut self, id: NodeId) -> Option<&mut NameRefusal> {
-        self.0.get_mut(&id)
     }
 
     pub(crate) fn forget_address(&mut self, address: SocketAddr) {

@@ -73,13 +73,10 @@ impl Gossip {
         match Succession::of(&update, known) {
             Succession::ByPrecedence => {}
             Succession::Replaces { generation } => return self.replace(now, update, generation),
-            Succession::Reserved => {
-                if let Some(generation) = self.record_witness(sender, &update) {
-                    self.replace(now, update, generation);
-                }
-                return;
+            Succession::Reserved if self.is_reservation_outdated(now, known, &update) => {
+                return self.apply_update(now, update);
             }
-            Succession::Conflicting => return,
+            Succession::Reserved | Succession::Conflicting => return,
         }
         match update.cmp_precedence(known) {
             Ordering::Less => return,

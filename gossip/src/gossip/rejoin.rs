@@ -3,6 +3,7 @@
 
 use std::cmp::Ordering;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use piccolo_schema::features::{KEPT_DIRECTORY, RESTARTED_WITH_WAL};
 use piccolo_schema::ids::{ClusterId, NodeId};
@@ -18,6 +19,9 @@ use crate::protocol::reject::Reject;
 use crate::protocol::report::Report;
 use crate::roster::{Roster, RosterEntry, RosterStatus};
 use crate::timers::{Timer, Timers};
+
+/// Long enough to declare a member dead, and then to exchange tables with another.
+const OUTDATED_AFTER_RETURN: Duration = Duration::from_mins(1);
 
 impl Gossip {
     /// The roster as it is now.
@@ -211,7 +215,10 @@ impl Gossip {
     }
 
     /// Sets whether the cluster does without this node.
-    pub fn set_own_retirement(&mut self, is_retired: bool) {
+    pub fn set_own_retirement(&mut self, now: Moment, is_retired: bool) {
+        if self.is_retired && !is_retired {
+            self.outdated_until = now + OUTDATED_AFTER_RETURN;
+        }
         self.is_retired = is_retired;
     }
 

@@ -83,23 +83,23 @@ impl Gossip {
         None
     }
 
-    /// Records that `sender` lists a node to which this member refuses an absent voter's name.
-    /// Returns the generation of a takeover once this member and those senders are most members.
+    /// Whether this node has just returned from retirement, and a member lists a running voter
+    /// under the name of an absent `holder`.
     ///
-    /// This member may have missed that the voter left, which the others have since forgotten. They
-    /// reserve the name for the new voter in turn, so otherwise neither side would ever yield.
-    pub(super) fn record_witness(&mut self, sender: NodeId, update: &Member) -> Option<u64> {
-        let holder = self.table.get(&update.name).filter(|it| !it.state.is_live())?;
-        if !update.is_durable_voter() || !update.state.is_live() {
-            return None;
-        }
-        let refusal = self.takeovers.sent.of_node_mut(update.id)?;
-        refusal.witnesses.insert(sender);
-        let counts = |it: &&Member| it.is_name_reserved() && !self.table.retired.contains(&it.id);
-        let members = || self.table.iter().filter(counts);
-        let agreeing =
-            members().filter(|it| it.id == self.id || refusal.witnesses.contains(&it.id));
-        (2 * agreeing.count() > members().count()).then(|| update.generation_taking_over(holder))
+    /// This node may have missed that the holder left, which the others have since forgotten. They
+    /// reserve the name for the new voter in turn, so otherwise neither side would ever yield. This
+    /// node adopts their entry, as a new node would. That is no takeover, so it displaces the
+    /// holder at no other member.
+    pub(super) fn is_reservation_outdated(
+        &self,
+        now: Moment,
+        holder: &Member,
+        update: &Member,
+    ) -> bool {
+        (self.is_retired || now < self.outdated_until)
+            && !holder.state.is_live()
+            && update.state.is_live()
+            && update.is_durable_voter()
     }
 
     /// Checks the name of a sender that considers itself a member, as one does that has resumed

@@ -116,7 +116,7 @@ impl NodeState {
             .any(|it| (it.state.is_live() || is_absent(it)) && retirements.is_full_member(it));
         let retired = gossip.members().filter(|it| retirements.is_retired(it));
         gossip.set_retired(retired.map(|it| it.id).collect());
-        gossip.set_own_retirement(!retirements.is_full_member(gossip.me()));
+        gossip.set_own_retirement(self.last_tick, !retirements.is_full_member(gossip.me()));
         if std::mem::take(&mut retirements.has_new_records)
             && self.members().all(|it| it.state.is_live() || !self.counts_toward_majority(it))
         {

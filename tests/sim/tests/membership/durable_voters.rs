@@ -243,19 +243,20 @@ fn a_takeover_reaches_absent_members_and_outranks_the_old_directory() {
 
 #[test]
 #[ignore = "needs more time than `cargo test` has"]
-fn a_member_that_missed_a_forgotten_leave_accepts_the_new_voter_from_a_majority() {
-    let name = "a_member_that_missed_a_forgotten_leave_accepts_the_new_voter_from_a_majority";
+fn only_a_member_that_was_retired_drops_its_reservation_for_a_forgotten_voter() {
+    let name = "only_a_member_that_was_retired_drops_its_reservation_for_a_forgotten_voter";
     for_seeds(name, 0..16, |seed| {
         let config = Config { left_memory: seconds(30), ..Config::default() };
         let mut world = World::cluster_with(seed, 5, 0.02, config);
         (0..5).for_each(|index| become_voter(&mut world, index));
-        let [_, absent] = [0, 4].map(|index| crash(&mut world, index));
+        let absent = crash(&mut world, 4);
         world.run(seconds(20));
         world.with_gossip(1, |gossip, now| {
             gossip.leave(now, false);
             gossip.finish_leave(now);
         });
-        let has_forgotten = |it: &World| [2, 3].map(|by| it.member_seen_by(by, "n1")) == [None; 2];
+        let has_forgotten =
+            |it: &World| [0, 2, 3].map(|by| it.member_seen_by(by, "n1")) == [None; 3];
         world.crash(1);
         assert!(world.run_until(seconds(120), has_forgotten));
         let seeds = [world.gossip(2).me().peer];
@@ -263,13 +264,15 @@ fn a_member_that_missed_a_forgotten_leave_accepts_the_new_voter_from_a_majority(
         start_empty(&mut world, new);
         world.run(seconds(5));
         become_voter(&mut world, new);
-        // Nodes 2 and 4 are only two of the five members that node 4 knows.
-        world.nodes[3].side = 1;
         restart(&mut world, 4, &absent);
         world.run(seconds(40));
         assert_refused(&world, new, 4, NameFault::Reserved);
-        world.nodes[3].side = 0;
-        assert_all_meet(&mut world, 60);
+        let generation = world.gossip(new).me().generation;
+        for is_retired in [true, false] {
+            world.with_gossip(4, |gossip, now| gossip.set_own_retirement(now, is_retired));
+        }
+        assert_all_meet(&mut world, 30);
+        assert_eq!(world.gossip(new).me().generation, generation, "a takeover");
     });
 }
 
