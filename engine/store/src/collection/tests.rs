@@ -41,6 +41,8 @@ fn stream_pairs<'a>(items: impl Iterator<Item = StreamItem<'a>>) -> Vec<Pair> {
 /// The elements at these indices, and the same as they are read backward.
 fn read_range(read: Collection<'_>, indices: Range<usize>) -> [Vec<Pair>; 2] {
     if read.layout() == Kind::Stream {
+        // Only the other kinds clamp a range themselves.
+        let indices = indices.start.min(read.len())..indices.end.min(read.len());
         let stream = read.as_stream();
         [stream_pairs(stream.range(indices.clone())), stream_pairs(stream.range_back(indices))]
     } else {
