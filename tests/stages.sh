@@ -136,7 +136,7 @@ stage_shell() {
     xargs -0 "$target/python/bin/shellcheck" --external-sources
 }
 
-stage documentation 4 cargo "rustdoc without warnings"
+stage documentation 6 cargo "rustdoc without warnings"
 folders client ring gossip
 stage_documentation() {
   RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --document-private-items
