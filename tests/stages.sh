@@ -117,6 +117,9 @@ stage_python() {
   "$bin/ruff" format --check
   "$bin/mypy"
   pytest tests/harness tests/checks
+  # A suite that CI leaves out must still import.
+  PICCOLO_RELEASED=unused pytest --collect-only -qq tests/suites >"$scratch/collected" ||
+    { cat "$scratch/collected"; return 1; }
   python3 -m tests.checks.mutants --check
 }
 

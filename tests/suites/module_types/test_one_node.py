@@ -11,9 +11,8 @@ import pytest
 
 from tests.harness.nodes import Node, cluster
 from tests.harness.project import PICCOLO
-from tests.harness.resp import Client, Reply
+from tests.harness.resp import Client, Refused, Reply
 from tests.harness.waiting import PATIENCE, until
-from tests.suites.load.new_types import outcome
 
 FLAGS = ["--shards=1", "--pin=off"]
 TYPES = {
@@ -72,7 +71,9 @@ def test_the_commands_of_other_types_refuse_the_key(node: Node, key: str) -> Non
     for line in WRONG_TYPE_COMMANDS.split(","):
         for other in "other", f"{{{key}}}other":
             words = [{"K": key, "O": other}.get(word, word) for word in line.split()]
-            assert "WRONGTYPE" in outcome(node, *words), words
+            with contextlib.closing(node.connect()) as other, pytest.raises(Refused) as refusal:
+                other.call_patiently(*words)
+            assert "WRONGTYPE" in str(refusal.value), words
 
 
 @pytest.mark.parametrize("key", TYPES)
