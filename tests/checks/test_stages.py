@@ -30,7 +30,7 @@ def tracked(*patterns):
 
 def runs(command, file):
     """Whether the command names the file or one of its folders, as a path or a module."""
-    if f"--ignore {file}" in command:
+    if f"--ignore {file}" in command or "--collect-only" in command:
         return False
     paths = re.findall(r"(?<![\w/.])tests/[\w/.]+", command)
     modules = [it.replace(".", "/") for it in re.findall(r"(?<= )tests\.[\w.]+", command)]
