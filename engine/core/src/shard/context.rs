@@ -199,12 +199,7 @@ impl Context {
 
     /// Takes the locator that the node has published on entering its cluster.
     pub(crate) fn adopt_locator(&mut self) {
-        if let Some(locator) = self.node_state().locator.get() {
-            self.set_locator(locator.clone());
-        }
-    }
-
-    pub(crate) fn set_locator(&mut self, locator: Locator) {
+        let Some(locator) = self.node_state().locator.get().cloned() else { return };
         self.counters.key_sampler.locator.clone_from(&locator);
         self.locator = locator.with_database_count(self.locator.database_count());
         self.update_command_settings();
