@@ -151,7 +151,7 @@ pub struct Gossip {
     refuses_old_members: bool,
     /// The cluster has retired this node, and has not stored its return.
     is_retired: bool,
-    /// After its return, the node may still list members that have left meanwhile.
+    /// Until then, a node that has returned may still list members that left in its absence.
     outdated_until: Moment,
     cluster_names: ClusterNames,
     /// `None` unless the caller has set them: this node then compares none.

@@ -96,7 +96,7 @@ impl Gossip {
         holder: &Member,
         update: &Member,
     ) -> bool {
-        (self.is_retired || now < self.outdated_until)
+        now < self.outdated_until
             && !holder.state.is_live()
             && update.state.is_live()
             && update.is_durable_voter()
