@@ -259,7 +259,25 @@ fn a_node_that_sees_live_members_only_in_gossip_starts_no_era() {
     });
 }
 
-/// As above, but no slot loses a majority, so no write may be lost.
+/// The dead member cannot be retired, because the restart leaves no slot with a leader.
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
+fn one_dead_member_does_not_hold_up_a_new_era() {
+    for_seeds("one_dead_member_does_not_hold_up_a_new_era", SEEDS, |seed| {
+        let mut world = cluster(seed, 3, false);
+        world.kill(2);
+        world.run(60 * SECOND);
+        world.overwrite_all(1);
+        world.kill(0);
+        world.start(0, &StartMode::Join(vec![1]));
+        world.run_until("the majority serves", 60 * SECOND, |it| it.is_served_without(2));
+        world.start(2, &StartMode::Join(vec![1]));
+        world.settle(90 * SECOND);
+        world.audit();
+    });
+}
+
+/// No slot of the node without links loses a majority, so no write may be lost.
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
 fn a_node_without_links_undoes_no_write_after_two_planned_restarts() {

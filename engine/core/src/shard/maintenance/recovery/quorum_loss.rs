@@ -170,11 +170,12 @@ impl QuorumLossRecovery {
     pub(crate) fn recover_lost_slots(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         self.reaches_all_members =
             env.context.members.majority && !may_member_return_with_replicas(env);
+        let may_recover = self.reaches_all_members || lacks_only_one_dead_member(slots, env);
         let left = self.survivor_versions.keys().copied();
         for slot in left.filter(|_| env.context.members.majority).collect::<Vec<Slot>>() {
             if !self.has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
                 self.survivor_versions.remove(&slot);
-            } else if self.reaches_all_members
+            } else if may_recover
                 && !is_left_to_polls(&env.context)
                 && self.has_best_replica(slots, env, slot)
             {
@@ -339,9 +340,22 @@ fn has_replication_factor_above_one(context: &Context) -> bool {
 
 /// Whether an unreachable member may return with replicas that no other node has.
 fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
-    let Members { nodes, gone, .. } = &*env.context.members;
     has_replication_factor_above_one(&env.context)
-        && (nodes.iter().any(|node| gone.contains(&node.id)) || !env.peers.are_all_reachable())
+        && (count_dead_members(&env.context) > 0 || !env.peers.are_all_reachable())
+}
+
+/// Whether only one member is unreachable, and its grace period is over. It cannot serve a slot
+/// alone. To wait for its retirement would never end, because that needs a leader in every slot.
+fn lacks_only_one_dead_member(slots: &Replicas, env: &ShardEnv) -> bool {
+    slots.needs_two_voters()
+        && count_dead_members(&env.context) == 1
+        && env.peers.are_all_reachable()
+}
+
+/// The members that are dead past their grace period, but neither removed nor retired.
+fn count_dead_members(context: &Context) -> usize {
+    let Members { nodes, gone, .. } = &*context.members;
+    nodes.iter().filter(|node| gone.contains(&node.id)).count()
 }
 
 /// Recovers a slot in a new era from the local replica, because the other replicas are permanently
