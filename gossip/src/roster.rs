@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
+use piccolo_schema::release::Release;
 
 /// What a node has to persist to [resume](crate::Gossip::resume) its cluster after a restart.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -45,5 +46,10 @@ impl Roster {
     /// The members that may come back.
     pub fn expected(&self) -> impl Iterator<Item = &RosterEntry> {
         self.members.iter().filter(|listed| listed.fate == RosterStatus::Expected)
+    }
+
+    /// Those of [`Self::expected`] that last ran a release before 0.7.0.
+    pub fn old_members(&self) -> impl Iterator<Item = &RosterEntry> {
+        self.expected().filter(|listed| Release::is_too_old(listed.features))
     }
 }

@@ -3,8 +3,9 @@
 //! `tests/run --full` runs these tests once for each release. `PICCOLO_RELEASED` is the path of the
 //! released node.
 
-use std::env;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
 use crate::autoscaler::wait_until_ok;
 use crate::collections::models::{assert_matches_models, call_line, write_collections};
@@ -195,6 +196,45 @@ fn a_node_exits_beside_a_released_node_that_has_not_finished_its_own_upgrade() {
     let printed = node.running().printed();
     assert_eq!(status.code(), Some(2), "{printed}");
     assert!(printed.contains("the member a runs a release before 0.7.0"), "{printed}");
+}
+
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn a_node_that_is_upgraded_too_early_leaves_its_directory_unchanged() {
+    let key = key_file("upgrade-unchanged-key", OLD_KEY);
+    let keyed = ["--cluster-key", key.to_str().unwrap()];
+    let compatible = "--compatible-with=0.5.0";
+    for (test, flags) in [("upgrade-clear", &[][..]), ("upgrade-keyed", &keyed)] {
+        let root = folder(&format!("{test}-data"));
+        let mut cluster = Cluster::start_with(test, 3, flags, |node| {
+            node.set_program(&released());
+            node.add_flags([compatible, "--data-dir", root.join(&node.name).to_str().unwrap()]);
+        });
+        write_tagged(&mut cluster.nodes[0].connect());
+        let node = &mut cluster.nodes[0];
+        node.stop();
+        let before = read_files(&root.join(&node.name));
+
+        node.remove_flag("--compatible-with");
+        node.set_program(&piccolo());
+        node.start();
+        let status = node.process.as_mut().unwrap().wait(HANG_TIMEOUT);
+        let printed = node.process.take().unwrap().printed();
+        assert_eq!(status.code(), Some(2), "{printed}");
+        assert!(printed.contains("runs a release before 0.7.0"), "{printed}");
+        assert!(read_files(&root.join(&node.name)) == before, "{test}: the directory has changed");
+
+        node.add_flags([compatible]);
+        restart_as(&mut cluster, 0, &released());
+        assert_eq!(cluster.nodes[0].connect().call(&["DBSIZE"]), Reply::Integer(TAGGED as i64));
+    }
+}
+
+/// Leaves out the lock, which has only the id of the last process.
+fn read_files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let paths = paths.filter(|path| !path.ends_with("lock"));
+    paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
 
 /// Upgrades three nodes while a user writes, and changes the users after each step.

@@ -14,6 +14,7 @@ use piccolo_core::shard::{Shard, SharedCounters};
 use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::locator::Locator;
+use piccolo_schema::time::Moment;
 use piccolo_store::allocator::populate_spare_slab;
 use piccolo_text::log_limiter::LogLimiter;
 use piccolo_wal::message::{DiskFault, DiskStatus, ReplayBatch};
@@ -29,6 +30,10 @@ use super::wal_fsync::{CACHED_CHUNK_BYTES, drop_cached_chunks};
 
 /// Interval between two log lines on the progress of replay.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long the roster's members of releases before 0.7.0 get to answer gossip's probes. An answer
+/// stops the node, and its directory must then still open with the release that wrote it.
+const OLD_MEMBERS_WAIT: Duration = Duration::from_secs(2);
 
 /// Maximum number of batches of WAL items that replay reads ahead of a shard.
 const READ_AHEAD_BATCHES_MAX: usize = 16;
@@ -326,8 +331,12 @@ impl WalWorker {
     /// The thread's body: replays the WAL if keys are persisted, sets `is_replayed`, and writes
     /// until it is told to stop.
     fn run(&self, mut directory: DataDirectory, me: NodeId) -> Result<(), DiskError> {
+        let began = self.clock.now().moment;
         if directory.persistence == Persistence::Keys {
             self.replay(&mut directory)?;
+        }
+        if directory.wal_loader.roster().old_members().next().is_some() {
+            self.sleep_until(began + OLD_MEMBERS_WAIT);
         }
         if self.should_stop.load(SeqCst) || self.excluded_database.load(SeqCst) > 0 {
             return Ok(());
@@ -342,6 +351,13 @@ impl WalWorker {
             waker.wake();
         }
         self.run_write_loop(Box::new(writer))
+    }
+
+    /// Returns early if told to stop.
+    fn sleep_until(&self, deadline: Moment) {
+        while !self.should_stop.load(SeqCst) && self.clock.now().moment < deadline {
+            thread::park_timeout(deadline.since(self.clock.now().moment));
+        }
     }
 
     /// Sends each shard the items of its slots, and waits for all shards.

@@ -12,7 +12,7 @@ use piccolo_schema::release::Release;
 use super::Gossip;
 use crate::action::Fatal;
 use crate::member::Member;
-use crate::protocol::message::Refusal;
+use crate::protocol::message::{Body, Message, Refusal};
 use crate::protocol::versions::{self, VERSION_IN_REFUSALS};
 
 impl Gossip {
@@ -35,6 +35,28 @@ impl Gossip {
             self.refuse(to, id, Refusal::Version(versions::advertised(version, features)));
         }
         is_refused
+    }
+
+    /// Asks the roster's old members for their entries, so that this node can stop before it
+    /// changes its directory. Every release answers a ping for a wrong id with its own entry.
+    pub(super) fn probe_old_members(&mut self) {
+        let Some(rejoin) = &self.pending_join.rejoin else { return };
+        let cluster = rejoin.roster.cluster;
+        let addresses: Vec<_> = rejoin.roster.old_members().map(|listed| listed.peer).collect();
+        let wrong_id = self.id;
+        for address in addresses {
+            self.send_as_member_of(cluster, address, wrong_id, Body::Ping(0), Vec::new());
+        }
+    }
+
+    /// Stops this node if the sender is an old member of its roster's cluster.
+    pub(super) fn stop_for_old_sender(&mut self, message: &Message) {
+        let rejoin = self.pending_join.rejoin.as_ref();
+        if rejoin.is_some_and(|rejoin| rejoin.roster.cluster == message.cluster)
+            && let Some(fatal) = self.old_member_among(message.sender_update().as_slice())
+        {
+            self.stop_with_fatal(fatal);
+        }
     }
 
     /// Why this node must not join a cluster whose welcome lists these members, if it must not.

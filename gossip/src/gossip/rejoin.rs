@@ -65,6 +65,7 @@ impl Gossip {
         for address in self.roster_addresses().collect::<Vec<_>>() {
             self.announce_replay_to(now, address, NodeId::NONE);
         }
+        self.probe_old_members();
     }
 
     /// Whether this voter has not been advanced yet. Its start counter may not be on disk, so a
@@ -75,12 +76,15 @@ impl Gossip {
     }
 
     /// Replaces [`Self::receive`] during the WAL replay. With a cluster key, a member accepts
-    /// announcements only once this node has answered its challenge. Everything else is dropped.
+    /// announcements only once this node has answered its challenge. A message from an old member
+    /// stops this node, and everything else is dropped.
     pub fn receive_during_replay(&mut self, now: Moment, from: SocketAddr, datagram: &[u8]) {
-        if let Ok((message, _)) = self.verify_and_decode(datagram)
-            && message.to == self.id
-            && matches!(message.body, Body::Ping(_))
-        {
+        let Ok((message, _)) = self.verify_and_decode(datagram) else { return };
+        if message.to != self.id {
+            return;
+        }
+        self.stop_for_old_sender(&message);
+        if matches!(message.body, Body::Ping(_)) {
             self.announce_replay_to(now, from, message.from);
         }
     }

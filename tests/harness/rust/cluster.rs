@@ -109,9 +109,13 @@ impl Node {
 
     /// Adds a flag for its next start, or replaces the value from an earlier call.
     pub(crate) fn set_flag(&mut self, flag: &str, value: &str) {
-        let prefix = format!("{flag}=");
-        self.flags.retain(|given| !given.starts_with(&prefix));
-        self.flags.push(prefix + value);
+        self.remove_flag(flag);
+        self.flags.push(format!("{flag}={value}"));
+    }
+
+    /// Removes a flag that was given as `flag=value`.
+    pub(crate) fn remove_flag(&mut self, flag: &str) {
+        self.flags.retain(|given| !given.starts_with(&format!("{flag}=")));
     }
 
     #[must_use]
