@@ -85,7 +85,7 @@ impl<O: Observer> Replicas<O> {
         if dirty {
             counters.unreplicated_changes += 1;
             group.advance_alone(version);
-            self.finish_unreplicated_change(slot_index, version, writes);
+            self.finish_unreplicated_change(context, slot_index, version, writes);
         }
         true
     }

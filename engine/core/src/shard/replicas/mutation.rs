@@ -64,8 +64,7 @@ impl<O: Observer> Replicas<O> {
         if dirty && alone {
             counters.unreplicated_changes += u64::from(is_exported(&self.scratch.changes.records));
             group.advance_alone(version);
-            self.record_pending_keys(&env.context, slot, version);
-            self.finish_unreplicated_change(slot_index, version, is_awaited);
+            self.finish_unreplicated_change(&env.context, slot_index, version, is_awaited);
         } else if dirty {
             group.set_slot_bytes(table.bytes());
             self.record_pending_keys(&env.context, slot, version);
@@ -85,11 +84,13 @@ impl<O: Observer> Replicas<O> {
     #[inline]
     pub(super) fn finish_unreplicated_change(
         &mut self,
+        context: &Context,
         slot_index: usize,
         version: Version,
         is_awaited: bool,
     ) {
         if self.feed.has_consumers() {
+            self.record_pending_keys(context, self.slot_at(slot_index), version);
             self.publish_recorded_change(slot_index, version, is_awaited);
             self.scratch.changes.clear();
             O::on_commit(self, slot_index);

@@ -612,6 +612,7 @@ mod tests {
         assert_eq!(send_unwritten(&mut shard, other, "GET other"), "$-1\r\n");
         assert!(shard.clients.connections.get(writer).is_none());
         assert!(send_unwritten(&mut shard, other, "GET k").starts_with("-MISCONF"));
+        assert_eq!(send_unwritten(&mut shard, other, "GET {k}same-slot"), "$-1\r\n");
     }
 
     #[test]

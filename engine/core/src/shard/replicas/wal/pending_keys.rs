@@ -9,7 +9,6 @@ use piccolo_command::Command;
 use piccolo_command::footprint::Footprint;
 use piccolo_command::run::any_command;
 use piccolo_schema::ids::{Slot, Version};
-use piccolo_wal::SyncPolicy;
 
 use crate::shard::context::Context;
 use crate::shard::protocol::Kind;
@@ -95,10 +94,6 @@ impl<O: Observer> Replicas<O> {
     ) -> bool {
         self.feed.disk.iter_mut().for_each(|disk| disk.pending_keys.index());
         let Some(disk) = &self.feed.disk else { return true };
-        // The fast path does not record its keys.
-        if disk.wal.policy != SyncPolicy::Always && disk.is_unstored(slot) {
-            return true;
-        }
         let has_any = |first, last| {
             let mut changes = disk.pending_keys.indexed.range((slot, first)..=(slot, last));
             changes.any(|(_, version)| self.is_pending(context, slot, *version))
