@@ -48,7 +48,9 @@ need_root() {
 build_tests() {
   [ ! -f "$scratch/tests" ] || return 0
   need jq
-  cargo test --locked "${TESTED_PACKAGES[@]}" --no-run --message-format=json-render-diagnostics |
+  local build=(cargo test --locked "${TESTED_PACKAGES[@]}" --no-run
+    --message-format=json-render-diagnostics)
+  { "${build[@]}" && "${build[@]}" --test system; } |
     jq -r 'select(.executable and .profile.test)
       | [.target.name, (.manifest_path | rtrimstr("/Cargo.toml")), .executable] | @tsv' \
       >"$scratch/tests.partial"
@@ -105,7 +107,7 @@ stage_lint() {
   for workspace in tests/fuzz deploy/cargo; do
     cargo metadata --locked --format-version 1 --manifest-path "$workspace/Cargo.toml" >/dev/null
   done
-  cargo clippy --locked --workspace --all-targets \
+  cargo clippy --locked --workspace --all-targets --test system \
     --features piccolo-engine/shard-count,piccolo-tests/slow-suites -- -D warnings
 }
 
@@ -187,10 +189,10 @@ stage_valgrind() {
 stage macos full alone "the code type-checks for macOS; \`cargo test\` with its system calls"
 stage_macos() {
   PATH=$target/tools/rust-macos/bin:$PATH CARGO_TARGET_DIR=$target/macos \
-    tests/checks/macos "${TESTED_PACKAGES[@]}" --all-targets
+    tests/checks/macos "${TESTED_PACKAGES[@]}" --all-targets --test system
   # These name programs with the variant for Linux.
   unset PICCOLO_BIN PICCOLO_LOADGEN PICCOLO_CERIALIZER PICCOLO_TOUR PICCOLO_WIDE
-  CARGO_TARGET_DIR=$target/portable cargo test --locked --features portable
+  CARGO_TARGET_DIR=$target/portable cargo test --locked --features portable --tests --test system
 }
 
 stage mutants full cargo "each planted fault is caught by a test"
@@ -200,11 +202,13 @@ group system
 
 readonly DATA_TESTS=(backup:: disk:: export:: import:: migrate:: outage:: released_data:: restart::)
 
+stage system-basic always nodes "the Rust tests of tests/system that need no root and no other tool"
+stage_system_basic() { run_test system --quiet --test-threads=4; }
+
 # run_system_tests FILTER... runs the ignored Rust tests of tests/system; with --full, all of them.
 run_system_tests() {
   need redis-server redis-cli prometheus chromium node ip openssl tcpdump curl "$PICCOLO_PYTHON"
   need_root
-  # `cargo test` has run the others, on unoptimized programs.
   local options=(--ignored)
   # In CI's log, the figures of the passed tests would hide why a test has failed.
   if [ "$full" = yes ]; then
@@ -215,7 +219,7 @@ run_system_tests() {
   run_test system "${options[@]}" --skip upgrade:: --skip autoscaler:: --test-threads=4 "$@"
 }
 
-stage system 15 nodes "the Rust tests of tests/system, except those of system-data (root)"
+stage system 15 nodes "the other Rust tests of tests/system, except those of system-data (root)"
 folders tests/system tests/compat/rust-clients tests/suites/helpers client common/tls
 folders engine/admin-api engine/src/admin engine/src/cli engine/src/io deploy/prometheus
 stage_system() {

@@ -39,6 +39,8 @@ jobs:
         run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - name: Test
         run: cargo test --locked --no-fail-fast
+      - name: Test with real processes
+        run: cargo test --locked --test system
 
   advisories:
     runs-on: ubuntu-24.04

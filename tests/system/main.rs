@@ -1,8 +1,8 @@
 //! Tests that run real processes: `piccolo` as a user starts it, and real clients.
 //!
-//! Plain `cargo test` runs the tests that need no root and no other tool, on the debug build.
-//! Every other test is `#[ignore = "needs ..."]`. `tests/run` runs those with optimized programs,
-//! which it names in `PICCOLO_BIN`, `PICCOLO_LOADGEN`, `PICCOLO_CERIALIZER` and
+//! `cargo test --test system` runs the tests that need no root and no other tool, on the debug
+//! build. Every other test is `#[ignore = "needs ..."]`. `tests/run` runs both kinds with optimized
+//! programs, which it names in `PICCOLO_BIN`, `PICCOLO_LOADGEN`, `PICCOLO_CERIALIZER` and
 //! `PICCOLO_RUST_CLIENTS`. To run one by hand: `cargo test --test system -- --ignored NAME`.
 //!
 //! No test asserts how long something takes. The simulator does that, under virtual time.
