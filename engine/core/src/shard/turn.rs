@@ -99,6 +99,9 @@ impl Shard {
     /// which the caller must run once that block is written.
     pub fn finish_turn(&mut self, written_block_seq: u64) {
         let has_stored_changes = self.slots.on_blocks_written(&mut self.env, written_block_seq);
+        if self.last_tick == self.env.context.now.moment {
+            self.slots.trim_pending_keys(&self.env.context);
+        }
         self.clients.release_held_output(&self.slots, &mut self.env);
         if has_stored_changes {
             self.slots.send_durable_votes(&mut self.env);
@@ -210,7 +213,6 @@ impl Shard {
         slots.tick_backups(env);
         slots.update_read_only(&mut env.context);
         read_only::tick(slots, env);
-        slots.trim_pending_keys(&env.context);
         disk_probes::start(slots, &mut clients.connections.task_queue);
         drop_idle_history(slots, env.context.now.moment);
         // A clock that was ahead at the start must not keep LASTSAVE in the future.

@@ -566,7 +566,7 @@ mod tests {
     }
 
     /// A shard whose disk has written and fsynced every block so far, but no later one.
-    fn idle_shard() -> Shard {
+    pub(super) fn idle_shard() -> Shard {
         let (mut shard, cluster) = (single_shard(NodeId(1), Now::default()), ClusterId(7));
         add_wal(&mut shard, SyncPolicy::EverySecond, cluster, 1 << 20);
         shard.control(Control::Enter { cluster, create: true });

@@ -52,7 +52,8 @@ impl<O: Observer> Replicas<O> {
         }
     }
 
-    /// Forgets the keys that are no longer pending. Call it periodically.
+    /// Forgets the keys that are no longer pending. Call it periodically, after a turn's WAL write:
+    /// before that, every key of a slot that the turn has changed counts as pending.
     pub(crate) fn trim_pending_keys(&mut self, context: &Context) {
         let Some(disk) = &mut self.feed.disk else { return };
         let PendingKeys { recent, mut indexed } = std::mem::take(&mut disk.pending_keys);
@@ -113,5 +114,25 @@ impl<O: Observer> Replicas<O> {
         // A version beyond the last belongs to an earlier era.
         version > acknowledgeable_version(slot, group, context.settings.acks, disk)
             && group.is_some_and(|group| version <= group.last())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::idle_shard;
+    use crate::shard::context::TICK_INTERVAL;
+    use crate::shard::testing::{connect, wait};
+
+    #[test]
+    fn stored_keys_are_forgotten_although_every_turn_writes_to_their_slot() {
+        let mut shard = idle_shard();
+        let client = connect(&mut shard);
+        for key in 0..8 {
+            shard.received(client, format!("SET {{k}}{key} v\r\n").as_bytes());
+            wait(&mut shard, TICK_INTERVAL);
+        }
+        assert_eq!(shard.output(client), "+OK\r\n".repeat(8).as_bytes());
+        let keys = &shard.slots.feed.disk.as_ref().unwrap().pending_keys;
+        assert_eq!((keys.recent.len(), keys.indexed.len()), (0, 0));
     }
 }
