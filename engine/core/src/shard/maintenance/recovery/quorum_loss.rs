@@ -344,10 +344,11 @@ fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
         && (count_dead_members(&env.context) > 0 || !env.peers.are_all_reachable())
 }
 
-/// Whether only one member is unreachable, and its grace period is over. It cannot serve a slot
-/// alone. To wait for its retirement would never end, because that needs a leader in every slot.
+/// Whether only one member is unreachable and past its grace period, in a cluster without a spare
+/// node. No slot can have moved to that member, and nothing replaces it, so it is never retired.
 fn lacks_only_one_dead_member(slots: &Replicas, env: &ShardEnv) -> bool {
     slots.needs_two_voters()
+        && env.context.members.nodes.len() <= env.context.target.placement.replicas()
         && count_dead_members(&env.context) == 1
         && env.peers.are_all_reachable()
 }
