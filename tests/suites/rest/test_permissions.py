@@ -23,8 +23,8 @@ REQUESTS = {
     "deleteDocument": [{"key": "json"}, {"key": "json", "query": "pointer=/a"}],
     "batch": [{"body": {"ops": [op("get", "long"), op("incr", "k"), op("put", "k", value=LONG)]}}],
     "importKeys": [
-        {"body": {"key": "k", "value": "8"}},
-        {"body": HASH},
+        {"body": {"key": "k", "value": "8"}, "query": "existing=replace"},
+        {"body": HASH, "query": "existing=replace"},
         {"body": HASH, "query": "existing=keep"},
     ],
     "watch": [{"query": "for=1ms"}, {"query": "for=1ms&prefix=k", "Accept": "text/event-stream"}],
