@@ -14,6 +14,9 @@ readonly RELEASES=(0.7.0:27d0340c9)
 # The default packages and the simulator, which enables no further feature.
 readonly TESTED_PACKAGES=(--workspace --exclude piccolo-bench --exclude piccolo-rust-clients)
 
+# These need a command each: the first leaves out the second, even if both are given.
+readonly ALL_TARGETS=(--all-targets --test=system)
+
 profile=cases
 [ "$full" = no ] || profile=release
 export PICCOLO_BIN=$target/$profile/piccolo
@@ -100,15 +103,17 @@ stage_format() { cargo fmt --all --check; }
 
 stage lint always cargo "clippy on every target, and actionlint"
 stage_lint() {
-  local workspace actionlint=$target/tools/actionlint/bin/actionlint
+  local workspace targets actionlint=$target/tools/actionlint/bin/actionlint
   need "$actionlint"
   "$actionlint" -shellcheck "$target/python/bin/shellcheck" .github/workflows/*.yml
   # Each of these has a lock file of its own.
   for workspace in tests/fuzz deploy/cargo; do
     cargo metadata --locked --format-version 1 --manifest-path "$workspace/Cargo.toml" >/dev/null
   done
-  cargo clippy --locked --workspace --all-targets --test system \
-    --features piccolo-engine/shard-count,piccolo-tests/slow-suites -- -D warnings
+  for targets in "${ALL_TARGETS[@]}"; do
+    cargo clippy --locked --workspace "$targets" \
+      --features piccolo-engine/shard-count,piccolo-tests/slow-suites -- -D warnings
+  done
 }
 
 stage python always cpu "ruff, mypy, the tests of the harness; the mutants still apply"
@@ -188,11 +193,16 @@ stage_valgrind() {
 
 stage macos full alone "the code type-checks for macOS; \`cargo test\` with its system calls"
 stage_macos() {
-  PATH=$target/tools/rust-macos/bin:$PATH CARGO_TARGET_DIR=$target/macos \
-    tests/checks/macos "${TESTED_PACKAGES[@]}" --all-targets --test system
+  local targets
+  for targets in "${ALL_TARGETS[@]}"; do
+    PATH=$target/tools/rust-macos/bin:$PATH CARGO_TARGET_DIR=$target/macos \
+      tests/checks/macos "${TESTED_PACKAGES[@]}" "$targets"
+  done
   # These name programs with the variant for Linux.
   unset PICCOLO_BIN PICCOLO_LOADGEN PICCOLO_CERIALIZER PICCOLO_TOUR PICCOLO_WIDE
-  CARGO_TARGET_DIR=$target/portable cargo test --locked --features portable --tests --test system
+  export CARGO_TARGET_DIR=$target/portable
+  cargo test --locked --features portable
+  cargo test --locked --features portable --test system
 }
 
 stage mutants full cargo "each planted fault is caught by a test"
@@ -542,7 +552,7 @@ stage assertions 8 nodes "real and simulated clusters with all slots and debug a
 folders tests/system/acceptance.rs tests/system/messaging.rs tests/system/native_pubsub.rs
 stage_assertions() {
   unset PICCOLO_WIDE
-  PICCOLO_BIN=$target/debug/piccolo run_test system --ignored --test-threads=1 \
+  PICCOLO_BIN=$target/debug/piccolo run_test system --include-ignored --test-threads=1 \
     acceptance:: messaging:: native_pubsub::
   run_test simulated --ignored three_nodes_form_a_cluster_and_serve_all
   cargo test --locked "${TESTED_PACKAGES[@]}" --features slow-suites --test replicated -- \

@@ -40,6 +40,7 @@ jobs:
       - name: Test
         run: cargo test --locked --no-fail-fast
       - name: Test with real processes
+        if: ${{ !cancelled() }}
         run: cargo test --locked --test system
 
   advisories:
