@@ -150,7 +150,8 @@ fn a_retired_member_is_a_warning_until_it_is_replaced_and_is_listed_until_it_is_
 
     ask(&["config", "set", "hide-retired-after", "0"]);
     let text = await_status(admin, 0, "members  3 alive\n");
-    assert!(text.contains("after a loss of most nodes the cache would wait for it"), "{text}");
+    // The nodes' directories record the retirement, so nothing would wait for c after a restart.
+    assert!(text.starts_with("OK: all is well"), "{text}");
     assert_eq!(counts(), [0; 3]);
     assert!(!admin.members().unwrap().contains_key("c"));
     assert_eq!(admin.json("/v1/cluster/members?all=true").unwrap()[2]["hidden"], true);
