@@ -105,7 +105,7 @@ DIFFERENCES = {
     # It wants a set of 100000 integers to take more than a megabyte.
     "Elements are packed": "UNLINK can reclaim memory",
     "Scores are written in the fewest digits": "ZM?SCORE - (listpack|skiplist)",
-    "`~` may keep another": "XADD with LIMIT delete entries no more|XTRIM with MAXLEN option basic",
+    "`~` may keep another": "X(ADD|TRIM) with LIMIT delete|XTRIM with MAXLEN option basic",
     # It reads rdb_changes_since_last_save.
     "Omits the fields for forks, files": "SETBIT/BITFIELD only increase dirty",
     "the error is that of Redis 7.2": "Blocking XREADGROUP: (key deleted|key type changed|flushed)",
