@@ -182,7 +182,7 @@ stage_supply() {
   git diff --quiet -- tests/supply.txt || echo "tests/supply.txt has changed: commit it"
 }
 
-stage valgrind 6 cpu "memcheck on the store and the script interpreter"
+stage valgrind 3 cpu "memcheck on the store and the script interpreter"
 folders engine/store engine/script tests/checks/valgrind
 stage_valgrind() {
   need valgrind
@@ -229,7 +229,7 @@ run_system_tests() {
   run_test system "${options[@]}" --skip upgrade:: --skip autoscaler:: --test-threads=4 "$@"
 }
 
-stage system 15 nodes "the other Rust tests of tests/system, except those of system-data (root)"
+stage system 18 nodes "the other Rust tests of tests/system, except those of system-data (root)"
 folders tests/system tests/compat/rust-clients tests/suites/helpers client common/tls
 folders engine/admin-api engine/src/admin engine/src/cli engine/src/io deploy/prometheus
 stage_system() {
@@ -267,7 +267,7 @@ stage_local_reads() {
   pytest -s tests/suites/load/test_local_reads.py tests/suites/load/test_cache.py
 }
 
-stage guide 6 nodes "tests/suites/guide: the examples of the guide (root)"
+stage guide 8 nodes "tests/suites/guide: the examples of the guide (root)"
 folders tests/suites/guide docs/start docs/applications docs/operations engine/src/config
 stage_guide() {
   need_root
@@ -276,7 +276,7 @@ stage_guide() {
   if [ "$full" = yes ]; then "$PICCOLO_PYTHON" -m tests.suites.packaging.three_machines; fi
 }
 
-stage follow 8 nodes "tests/suites/follow: import --follow and --verify from Redis and Valkey"
+stage follow 4 nodes "tests/suites/follow: import --follow and --verify from Redis and Valkey"
 folders tests/suites/follow engine/cli/src/import engine/cli/src/transfer engine/rdb
 stage_follow() {
   need redis-server "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
@@ -287,7 +287,7 @@ stage_follow() {
   pytest tests/suites/follow
 }
 
-stage move-out 8 nodes "tests/suites/move_out: import --follow from Piccolo, under faults"
+stage move-out 12 nodes "tests/suites/move_out: import --follow from Piccolo, under faults"
 folders tests/suites/move_out engine/cli/src/import engine/cli/src/transfer
 stage_move_out() {
   need "$PICCOLO_VALKEY"
@@ -295,14 +295,14 @@ stage_move_out() {
   pytest -s tests/suites/move_out
 }
 
-stage backup-storage 5 nodes "tests/suites/backup_storage: backups in S3, directories and pipes"
+stage backup-storage 3 nodes "tests/suites/backup_storage: backups in S3, directories and pipes"
 folders tests/suites/backup_storage engine/cli/src/backup engine/cli/src/transfer
 stage_backup_storage() {
   need curl openssl "$PICCOLO_WEED"
   pytest tests/suites/backup_storage
 }
 
-stage power-cuts 6 nodes "power cuts, full and lost disks on ext4 (root)"
+stage power-cuts 7 nodes "power cuts, full and lost disks on ext4 (root)"
 folders tests/suites/power_cuts engine/wal engine/src/io/wal_thread.rs
 stage_power_cuts() { pytest_with_mounts tests/suites/power_cuts; }
 
@@ -321,7 +321,7 @@ stage_rdb_file() {
   pytest_with_mounts tests/suites/rdb_file
 }
 
-stage module-types 6 nodes "documents and Bloom filters against models, under faults (root)"
+stage module-types 4 nodes "documents and Bloom filters against models, under faults (root)"
 folders tests/suites/module_types engine/json engine/command/src/json engine/command/src/bloom
 stage_module_types() {
   pytest_with_mounts tests/suites/module_types --ignore tests/suites/module_types/test_upgrade.py
@@ -369,7 +369,7 @@ stage_upgrade() {
   done
 }
 
-stage autoscaler 6 nodes "machines are replaced under load, in stores and in a cache"
+stage autoscaler 8 nodes "machines are replaced under load, in stores and in a cache"
 folders tests/system/autoscaler.rs engine/core/src/node/retirement engine/core/src/register
 stage_autoscaler() {
   if [ "$full" = yes ]; then
@@ -479,7 +479,7 @@ stage_sans_io() {
   run_test malformed_input
 }
 
-stage crates 8 nodes "the crates' other ignored tests, such as the comparisons with Redis"
+stage crates 4 nodes "the crates' other ignored tests, such as the comparisons with Redis"
 folders engine/core/tests engine/tests engine/command engine/script engine/json engine/rdb
 folders engine/wal engine/cli client cerializer common gossip
 stage_crates() {
@@ -614,7 +614,7 @@ stage_instructions() {
   python3 -m tests.bench.instructions "$target/$profile/shard_count"
 }
 
-stage growth 10 nodes "instructions and WAL bytes of each command, at two sizes"
+stage growth 5 nodes "instructions and WAL bytes of each command, at two sizes"
 folders tests/bench/growth engine/command engine/store engine/json
 stage_growth() {
   need valgrind cc
