@@ -56,13 +56,13 @@ impl<O: Observer> Replicas<O> {
     /// before that, every key of a slot that the turn has changed counts as pending.
     pub(crate) fn trim_pending_keys(&mut self, context: &Context) {
         let Some(disk) = &mut self.feed.disk else { return };
-        let PendingKeys { recent, mut indexed } = std::mem::take(&mut disk.pending_keys);
-        indexed.retain(|(slot, _), version| self.is_pending(context, *slot, *version));
-        indexed.extend(
-            recent.into_iter().filter(|((slot, _), it)| self.is_pending(context, *slot, *it)),
-        );
+        let mut keys = std::mem::take(&mut disk.pending_keys);
+        keys.indexed.retain(|(slot, _), version| self.is_pending(context, *slot, *version));
+        keys.recent.retain(|((slot, _), version)| self.is_pending(context, *slot, *version));
+        // A burst of writes must not keep its memory.
+        keys.recent.shrink_to(2 * keys.recent.len());
         if let Some(disk) = &mut self.feed.disk {
-            disk.pending_keys.indexed = indexed;
+            disk.pending_keys = keys;
         }
     }
 
