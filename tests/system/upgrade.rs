@@ -202,14 +202,11 @@ fn a_node_exits_beside_a_released_node_that_has_not_finished_its_own_upgrade() {
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
 fn a_node_that_is_upgraded_too_early_leaves_its_directory_unchanged() {
     let key = key_file("upgrade-unchanged-key", OLD_KEY);
-    let keyed = ["--cluster-key", key.to_str().unwrap()];
     let compatible = "--compatible-with=0.5.0";
-    for (test, flags) in [("upgrade-clear", &[][..]), ("upgrade-keyed", &keyed)] {
+    let keyed = [compatible, "--cluster-key", key.to_str().unwrap()];
+    for (test, flags) in [("upgrade-clear", &keyed[..1]), ("upgrade-keyed", &keyed)] {
         let root = folder(&format!("{test}-data"));
-        let mut cluster = Cluster::start_with(test, 3, flags, |node| {
-            node.set_program(&released());
-            node.add_flags([compatible, "--data-dir", root.join(&node.name).to_str().unwrap()]);
-        });
+        let mut cluster = start_released_at(&root, test, "--data-dir", flags);
         write_tagged(&mut cluster.nodes[0].connect());
         let node = &mut cluster.nodes[0];
         node.stop();
@@ -311,7 +308,11 @@ fn start_released(test: &str) -> Cluster {
 /// Three released nodes, each with its own directory in `directory_flag`.
 #[track_caller]
 fn start_released_in(test: &str, directory_flag: &str, flags: &[&str]) -> Cluster {
-    let root = folder(&format!("{test}-data"));
+    start_released_at(&folder(&format!("{test}-data")), test, directory_flag, flags)
+}
+
+/// Each node's directory is in `root`, under the node's name.
+fn start_released_at(root: &Path, test: &str, directory_flag: &str, flags: &[&str]) -> Cluster {
     Cluster::start_with(test, 3, flags, |node| {
         let directory = root.join(&node.name);
         node.set_program(&released());
