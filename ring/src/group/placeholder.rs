@@ -53,6 +53,16 @@ impl Group {
         self.config.voters.iter().copied().find(|voter| is_placeholder(*voter))
     }
 
+    /// The placeholder, if this replica is a voter and knows that a majority holds that config.
+    /// Until a successor has the vote, no change commits without this replica.
+    pub fn placeholder_on_majority(&self) -> Option<NodeId> {
+        // A follower that holds the placeholder forms a majority of three with the sender.
+        let is_on_majority = self.config_committed()
+            || self.vote_reservation != VoteReservation::Proposed
+                && self.durable() >= self.config_at;
+        if is_on_majority && self.has_vote() { self.placeholder() } else { None }
+    }
+
     /// Replaces `node` by its placeholder and replicates that config, to `node` only if `informs`.
     /// The change is never reverted. Panics unless the config is committed and has three voters.
     pub(super) fn replace_voter_by_placeholder(
@@ -103,13 +113,9 @@ impl Group {
     ///
     /// Every replica must name the same successor, and that node must not have been a voter before.
     pub fn pass_vote_to(&mut self, successor: NodeId, out: &mut Vec<Effect>) -> bool {
-        let Some(placeholder) = self.placeholder() else { return false };
+        let Some(placeholder) = self.placeholder_on_majority() else { return false };
         let is_committed = self.config_committed();
-        // A follower that holds the placeholder forms a majority of three with the sender.
-        let is_on_majority = is_committed
-            || self.vote_reservation != VoteReservation::Proposed
-                && self.durable() >= self.config_at;
-        if !is_on_majority || !self.has_vote() || self.config.has_voter(successor) {
+        if self.config.has_voter(successor) {
             return false;
         }
         if let Role::Leader(leader_state) = &mut self.role

@@ -264,16 +264,22 @@ fn a_node_that_sees_live_members_only_in_gossip_starts_no_era() {
 #[ignore = "needs minutes, or the few-slots feature"]
 fn one_dead_member_does_not_hold_up_a_new_era() {
     for_seeds("one_dead_member_does_not_hold_up_a_new_era", SEEDS, |seed| {
-        let mut world = cluster(seed, 3, false);
-        world.kill(2);
-        world.run(60 * SECOND);
-        world.overwrite_all(1);
-        world.kill(0);
-        world.start(0, &StartMode::Join(vec![1]));
-        world.run_until("the majority serves", 60 * SECOND, |it| it.is_served_without(2));
-        world.start(2, &StartMode::Join(vec![1]));
-        world.settle(90 * SECOND);
-        world.audit();
+        for is_replacement_first in [false, true] {
+            let mut world = start_cluster(World::with_replicas(seed, &[1, 2, 1, 1], 3), 3, false);
+            world.kill(2);
+            world.run(60 * SECOND);
+            world.overwrite_all(1);
+            world.kill(0);
+            if is_replacement_first {
+                world.start(3, &StartMode::Join(vec![1]));
+                world.run(5 * SECOND);
+            }
+            world.start(0, &StartMode::Join(vec![1]));
+            world.run_until("the majority serves", 60 * SECOND, |it| it.is_served_without(2));
+            world.start(2, &StartMode::Join(vec![1]));
+            world.settle(90 * SECOND);
+            world.audit();
+        }
     });
 }
 

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use piccolo_ring::group::{Group, Lane, Presence, is_placeholder};
+use piccolo_ring::group::{Group, Lane, Presence, is_placeholder, placeholder_for};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{Body, Changes, Config, SlotMessage};
 use piccolo_schema::time::Moment;
@@ -170,12 +170,11 @@ impl QuorumLossRecovery {
     pub(crate) fn recover_lost_slots(&mut self, slots: &mut Replicas, env: &mut ShardEnv) {
         self.reaches_all_members =
             env.context.members.majority && !may_member_return_with_replicas(env);
-        let may_recover = self.reaches_all_members || lacks_only_one_dead_member(slots, env);
         let left = self.survivor_versions.keys().copied();
         for slot in left.filter(|_| env.context.members.majority).collect::<Vec<Slot>>() {
             if !self.has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
                 self.survivor_versions.remove(&slot);
-            } else if may_recover
+            } else if (self.reaches_all_members || has_replaced_only_dead_member(slots, env, slot))
                 && !is_left_to_polls(&env.context)
                 && self.has_best_replica(slots, env, slot)
             {
@@ -341,22 +340,23 @@ fn has_replication_factor_above_one(context: &Context) -> bool {
 /// Whether an unreachable member may return with replicas that no other node has.
 fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
     has_replication_factor_above_one(&env.context)
-        && (count_dead_members(&env.context) > 0 || !env.peers.are_all_reachable())
+        && (dead_members(&env.context).next().is_some() || !env.peers.are_all_reachable())
 }
 
-/// Whether only one member is unreachable and past its grace period, in a cluster without a spare
-/// node. No slot can have moved to that member, and nothing replaces it, so it is never retired.
-fn lacks_only_one_dead_member(slots: &Replicas, env: &ShardEnv) -> bool {
-    slots.needs_two_voters()
-        && env.context.members.nodes.len() <= env.context.target.placement.replicas()
-        && count_dead_members(&env.context) == 1
-        && env.peers.are_all_reachable()
+/// Whether the only unreachable member is dead, and the slot has replaced it by a placeholder. The
+/// slot then cannot have moved without this node, so that member has no newer replica.
+fn has_replaced_only_dead_member(slots: &Replicas, env: &ShardEnv, slot: Slot) -> bool {
+    let mut dead = dead_members(&env.context);
+    let (Some(member), None) = (dead.next(), dead.next()) else { return false };
+    env.peers.are_all_reachable()
+        && slots.group(slot).and_then(Group::placeholder_on_majority)
+            == Some(placeholder_for(member))
 }
 
 /// The members that are dead past their grace period, but neither removed nor retired.
-fn count_dead_members(context: &Context) -> usize {
+fn dead_members(context: &Context) -> impl Iterator<Item = NodeId> {
     let Members { nodes, gone, .. } = &*context.members;
-    nodes.iter().filter(|node| gone.contains(&node.id)).count()
+    nodes.iter().map(|node| node.id).filter(|id| gone.contains(id))
 }
 
 /// Recovers a slot in a new era from the local replica, because the other replicas are permanently
