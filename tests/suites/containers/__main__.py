@@ -53,6 +53,7 @@ def environment(programs: str, released: str, target: str) -> dict[str, str]:
         "PATH": f"{programs}:{target}/python/bin:{tools}:/usr/sbin:/usr/bin",
         "HOME": str(sandbox.STATE),
         "PYTHONPATH": str(ROOT),
+        "PICCOLO_BIN": f"{programs}/piccolo",
         "RELEASED_PROGRAMS": str(released),
         "CONTAINERS_CONF": str(image.PODMAN_CONFIG),
     }
