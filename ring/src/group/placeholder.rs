@@ -54,7 +54,6 @@ impl Group {
     }
 
     /// The placeholder, if this replica is a voter and knows that a majority holds that config.
-    /// Until a successor has the vote, no change commits without this replica.
     pub fn placeholder_on_majority(&self) -> Option<NodeId> {
         // A follower that holds the placeholder forms a majority of three with the sender.
         let is_on_majority = self.config_committed()

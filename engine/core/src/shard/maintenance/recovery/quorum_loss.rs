@@ -343,14 +343,15 @@ fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
         && (dead_members(&env.context).next().is_some() || !env.peers.are_all_reachable())
 }
 
-/// Whether the only unreachable member is dead, and the slot has replaced it by a placeholder. The
-/// slot then cannot have moved without this node, so that member has no newer replica.
+/// Whether the only unreachable member is dead, and the slot has replaced it by a placeholder. With
+/// three voters, only a successor that this node has not heard of can then commit without it.
 fn has_replaced_only_dead_member(slots: &Replicas, env: &ShardEnv, slot: Slot) -> bool {
     let mut dead = dead_members(&env.context);
     let (Some(member), None) = (dead.next(), dead.next()) else { return false };
+    let Some(group) = slots.group(slot) else { return false };
     env.peers.are_all_reachable()
-        && slots.group(slot).and_then(Group::placeholder_on_majority)
-            == Some(placeholder_for(member))
+        && group.config().voters.len() == 3
+        && group.placeholder_on_majority() == Some(placeholder_for(member))
 }
 
 /// The members that are dead past their grace period, but neither removed nor retired.
