@@ -6,7 +6,8 @@
 # features of the dependencies, and so rebuilds them.
 
 # What every stage depends on, besides its own folders.
-readonly CORE_FOLDERS=(engine gossip ring schema common Cargo.toml Cargo.lock tests/harness)
+readonly CORE_FOLDERS=(engine gossip ring schema common Cargo.toml Cargo.lock tests/harness
+  tests/stages.sh tests/setup tests/requirements.txt)
 
 # Each release that a cluster can be upgraded from, and its commit.
 readonly RELEASES=(0.7.0:27d0340c9)
@@ -142,7 +143,7 @@ stage_javascript() {
 stage shell always cpu "shellcheck on all shell scripts"
 stage_shell() {
   need "$target/python/bin/shellcheck"
-  git grep -lzE '^(#!.*[/ ](ba)?sh$|# shellcheck shell=)' -- ':!*.md' |
+  git grep --untracked -lzE '^(#!.*[/ ](ba)?sh$|# shellcheck shell=)' -- ':!*.md' |
     xargs -0 "$target/python/bin/shellcheck" --external-sources
 }
 
@@ -232,6 +233,7 @@ run_system_tests() {
 stage system 18 nodes "the other Rust tests of tests/system, except those of system-data (root)"
 folders tests/system tests/compat/rust-clients tests/suites/helpers client common/tls
 folders engine/admin-api engine/src/admin engine/src/cli engine/src/io deploy/prometheus
+folders cerializer loadgen deploy/grafana README.md tests/compat/clients tests/suites/browser
 stage_system() {
   cargo build --locked -p piccolo-rust-clients
   run_system_tests "${DATA_TESTS[@]/#/--skip=}"
@@ -242,14 +244,14 @@ folders tests/system tests/data engine/wal engine/rdb engine/cli
 stage_system_data() { run_system_tests "${DATA_TESTS[@]}"; }
 
 stage rest 8 nodes "tests/suites/rest: the REST API on real nodes"
-folders tests/suites/rest cerializer client common/http
+folders tests/suites/rest cerializer client common/http docs/applications/rest.md
 stage_rest() {
   if [ "$full" = yes ]; then export PICCOLO_FULL=1 PYTEST_ADDOPTS=-s; fi
   pytest tests/suites/rest
 }
 
 stage loadgen 8 nodes "loadgen's slow tests, the models of verify, and the reports in Chromium"
-folders tests/suites/loadgen loadgen
+folders tests/suites/loadgen tests/suites/browser loadgen
 stage_loadgen() {
   need redis-server chromium node
   grep -E "$LOADGEN_TESTS" "$scratch/tests" >"$scratch/loadgen"
@@ -268,7 +270,8 @@ stage_local_reads() {
 }
 
 stage guide 8 nodes "tests/suites/guide: the examples of the guide (root)"
-folders tests/suites/guide docs/start docs/applications docs/operations engine/src/config
+folders tests/suites/guide docs/start docs/applications docs/operations docs/reference
+folders engine/src/config
 stage_guide() {
   need_root
   need "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
@@ -278,6 +281,7 @@ stage_guide() {
 
 stage follow 4 nodes "tests/suites/follow: import --follow and --verify from Redis and Valkey"
 folders tests/suites/follow engine/cli/src/import engine/cli/src/transfer engine/rdb
+folders docs/operations/migration.md tests/data
 stage_follow() {
   need redis-server "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
   if [ "$full" = yes ]; then
@@ -288,7 +292,7 @@ stage_follow() {
 }
 
 stage move-out 12 nodes "tests/suites/move_out: import --follow from Piccolo, under faults"
-folders tests/suites/move_out engine/cli/src/import engine/cli/src/transfer
+folders tests/suites/move_out tests/suites/follow engine/cli/src/import engine/cli/src/transfer
 stage_move_out() {
   need "$PICCOLO_VALKEY"
   if [ "$full" = yes ]; then export PICCOLO_MOVE_RUNS=100; fi
@@ -307,7 +311,8 @@ folders tests/suites/power_cuts engine/wal engine/src/io/wal_thread.rs
 stage_power_cuts() { pytest_with_mounts tests/suites/power_cuts; }
 
 stage administration 3 nodes "SWAPDB, TLS suites, syslog, signals and the entry point (root)"
-folders tests/suites/administration common/tls common/program deploy/container
+folders tests/suites/administration tests/suites/power_cuts
+folders common/tls common/program deploy/container
 stage_administration() {
   need openssl setpriv ip
   pytest_with_mounts tests/suites/administration
@@ -315,6 +320,7 @@ stage_administration() {
 
 stage rdb-file 6 nodes "saves of dump.rdb: Redis' routines, kills and full disks (root)"
 folders tests/suites/rdb_file engine/rdb engine/src/io/rdb_threads engine/src/io/redis_directory
+folders tests/data
 stage_rdb_file() {
   need redis-cli redis-server "$PICCOLO_REDIS_7_4" "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY_9_0" \
     "$PICCOLO_VALKEY"
@@ -323,6 +329,7 @@ stage_rdb_file() {
 
 stage module-types 4 nodes "documents and Bloom filters against models, under faults (root)"
 folders tests/suites/module_types engine/json engine/command/src/json engine/command/src/bloom
+folders tests/suites/power_cuts
 stage_module_types() {
   pytest_with_mounts tests/suites/module_types --ignore tests/suites/module_types/test_upgrade.py
 }
@@ -351,7 +358,9 @@ released_program() {
 }
 
 stage upgrade 35 nodes "a rolling upgrade under load from the last release (root)"
-folders tests/system/upgrade.rs tests/suites/load
+folders tests/system/upgrade.rs tests/suites/module_types/test_upgrade.py
+folders tests/suites/load/transactions.py tests/suites/load/mixed_cluster.py
+folders tests/suites/load/downgrade.py
 folders schema/src gossip/src/protocol engine/core/src/shard/protocol
 stage_upgrade() {
   local release
@@ -451,7 +460,7 @@ stage_containers() {
 group compat
 
 # Matches the lines of build_tests whose slow tests start no server.
-readonly SANS_IO_TESTS=$'^(piccolo_core|piccolo_store|session)\t|/(ring|tests/sim|loom)\t'
+readonly SANS_IO_TESTS=$'^(piccolo_(core|store|wal|schema)|session)\t|/(ring|tests/sim|loom)\t'
 readonly LOADGEN_TESTS=$'/loadgen\t'
 
 # run_crate_tests FILE runs the programs that FILE lists in the format of build_tests.

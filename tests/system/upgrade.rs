@@ -1,7 +1,7 @@
 //! A released node and the current one in one cluster: rolling upgrades and downgrades.
 //!
-//! `tests/run --full` runs these tests once for each release. `PICCOLO_RELEASED` is the path of the
-//! released node.
+//! `tests/run upgrade` runs these tests once for each release. `PICCOLO_RELEASED` is the path of
+//! the released node.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
