@@ -8,6 +8,7 @@ mod directory;
 mod libc_calls;
 #[cfg(target_os = "linux")]
 #[allow(dead_code, unreachable_pub, reason = "both variants are compiled, and one is exported")]
+#[cfg_attr(feature = "portable", allow(unused_imports))]
 mod linux;
 #[allow(dead_code, unreachable_pub, reason = "both variants are compiled, and one is exported")]
 mod portable;

@@ -649,6 +649,10 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn freed_blocks_do_not_stay_resident_beside_a_live_one() {
+        // That variant leaves it to the kernel when to take the pages.
+        if piccolo_os::IS_PORTABLE {
+            return;
+        }
         for bytes in [90_000, 200_000, 450_000].into_iter().filter(|it| *it > 2 * page_size()) {
             let mut all: Vec<_> = (0..64).map(|_| Allocation::new(bytes, 1, false)).collect();
             let freed: Vec<_> = (0..8)
