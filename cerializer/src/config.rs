@@ -68,6 +68,8 @@ pub(crate) struct Config {
     pub(crate) log_format: LogFormat,
     /// Accepted like `token`, during a rotation.
     pub(crate) token_alternate: Option<String>,
+    /// A token for the metrics and the discovery only.
+    pub(crate) monitoring_token: Option<String>,
     pub(crate) users: UsersMode,
     /// The ACL user of the gateway's own login.
     pub(crate) node_user: Option<String>,

@@ -133,6 +133,9 @@ pub(crate) struct Settings {
     /// Use no node that has another --cluster-name
     #[arg(long, env = "CERIALIZER_CLUSTER_NAME", value_name = "NAME")]
     pub(crate) cluster_name: Option<String>,
+    /// Token that reads only /metrics and the discovery for Prometheus
+    #[arg(long, env = "CERIALIZER_MONITORING_TOKEN", value_name = "TOKEN", hide_env_values = true)]
+    pub(crate) monitoring_token: Option<String>,
 }
 
 impl Settings {
@@ -159,6 +162,7 @@ impl Settings {
             log_level: self.log_level.or(lower.log_level),
             log_format: self.log_format.or(lower.log_format),
             token_alternate: self.token_alternate.or(lower.token_alternate),
+            monitoring_token: self.monitoring_token.or(lower.monitoring_token),
             users: self.users.or(lower.users),
             node_user: self.node_user.or(lower.node_user),
             tls_cert: self.tls_cert.or(lower.tls_cert),

@@ -24,6 +24,7 @@ impl Config {
             ("read-token", &self.read_token),
             ("node-password", &self.node_password),
             ("token-alternate", &self.token_alternate),
+            ("monitoring-token", &self.monitoring_token),
         ] {
             if secret.is_some() {
                 writeln!(text, "# {key} is set, and not shown").unwrap_or_default();

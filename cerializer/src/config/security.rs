@@ -21,6 +21,12 @@ impl Settings {
         {
             return Err("--token-alternate needs --token, and must differ from --read-token");
         }
+        if self.monitoring_token.is_some()
+            && [&self.token, &self.token_alternate, &self.read_token]
+                .contains(&&self.monitoring_token)
+        {
+            return Err("--monitoring-token must differ from the other tokens");
+        }
         if self.users == Some(UsersMode::Require)
             && (self.token.is_some() || self.read_token.is_some())
         {

@@ -72,7 +72,8 @@ fn an_out_of_range_value_is_reported_with_its_flag() {
 #[test]
 fn any_password_that_a_node_accepts_is_valid() {
     let load = |password: &str| {
-        let settings = Settings { node_password: Some(password.into()), ..Settings::default() };
+        let (node_password, token) = (Some(password.into()), Some("t".into()));
+        let settings = Settings { node_password, token, ..Settings::default() };
         Config::load(Flags { settings, ..Flags::default() })
     };
     for password in ["a long one", "p\u{e4}sswort", "two\nlines", &"x".repeat(1024)] {
@@ -114,7 +115,7 @@ fn the_printed_configuration_round_trips_without_secrets() {
     assert_eq!((again.log_format, again.users), (LogFormat::Json, UsersMode::Allow));
     assert_eq!((again.body_bytes_max, again.node_user.as_deref()), (1 << 20, Some("web")));
     assert!(again.has_local_reads && again.client_tls.is_some());
-    let secrets = ["token", "token-alternate", "read-token", "node-password"];
+    let secrets = ["token", "token-alternate", "read-token", "monitoring-token", "node-password"];
     for name in setting_names::<Settings>() {
         let is_left_out = secrets.contains(&name.as_str()) || name.starts_with("tls-");
         assert_eq!(printed.contains(&format!("{name} = ")), !is_left_out, "{name}");

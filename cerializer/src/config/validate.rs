@@ -95,6 +95,7 @@ impl Config {
             log_level: settings.log_level.unwrap_or(LevelFilter::Info),
             log_format: settings.log_format.unwrap_or_default(),
             token_alternate,
+            monitoring_token: validate_token("monitoring-token", settings.monitoring_token)?,
             users,
             node_user: settings.node_user,
             has_local_reads: settings.local_reads == Some(LocalReads::Yes),
@@ -110,6 +111,12 @@ impl Config {
             server_tls: None,
             client_tls: None,
         };
+        if config.node_password.is_some() && !needs_login {
+            return Err(ConfigError::Security(
+                "--node-password would give every caller the keys without a password: set --token \
+                 too, or --users require",
+            ));
+        }
         config.load_tls()?;
         Ok(config)
     }

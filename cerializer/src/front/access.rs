@@ -2,8 +2,8 @@
 
 use std::sync::Once;
 
+use hyper::Request;
 use hyper::header::{AUTHORIZATION, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
-use hyper::{Method, Request};
 
 use crate::config::{Config, UsersMode};
 use crate::credentials::{Credentials, is_basic};
@@ -22,6 +22,8 @@ pub(super) struct AccessPolicy {
     token_alternate: Option<String>,
     /// A second bearer token, which allows only safe methods such as GET.
     read_token: Option<String>,
+    /// A bearer token for the metrics and the discovery only.
+    monitoring_token: Option<String>,
     users: UsersMode,
     ignored_user_warning: Once,
     pub(super) origins: Origins,
@@ -33,6 +35,7 @@ impl AccessPolicy {
             token: config.token.clone(),
             token_alternate: config.token_alternate.clone(),
             read_token: config.read_token.clone(),
+            monitoring_token: config.monitoring_token.clone(),
             users: config.users,
             ignored_user_warning: Once::new(),
             origins: Origins(config.cors_origins.clone()),
@@ -47,6 +50,13 @@ impl AccessPolicy {
     ) -> Result<Option<Credentials>, Problem> {
         let carries = |token: &str| bearer::carries(request.headers(), token);
         match &self.token {
+            _ if self.monitoring_token.as_deref().is_some_and(carries) => {
+                let detail = "this token reads only /metrics and /v1/cluster/prometheus-sd";
+                match Route::of(request.uri().path()) {
+                    Route::Metrics | Route::Discovery => Ok(None),
+                    _ => Err(Problem::new(Kind::Forbidden, detail)),
+                }
+            }
             Some(token)
                 if carries(token) || self.token_alternate.as_deref().is_some_and(carries) =>
             {
@@ -105,15 +115,21 @@ impl AccessPolicy {
             return Err(Problem::new(Kind::Unauthorised, "send one Authorization header"));
         }
         if is_basic(header.as_bytes()) {
-            self.reject_cross_site_request(request)?;
+            let advice = "send Authorization: Bearer USER:PASSWORD";
+            self.reject_cross_site_request(request, "Basic credentials", advice)?;
         }
         Credentials::from_authorization(header.as_bytes())
             .map_err(|why| Problem::new(Kind::Unauthorised, why))
     }
 
-    /// A browser adds remembered Basic credentials to the forms, images and scripts of any site. So
-    /// the origin must be this gateway or be listed by name; `*` does not count.
-    fn reject_cross_site_request<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+    /// A browser sends the forms, images and scripts of any site, and adds remembered Basic
+    /// credentials. So the origin must be this gateway or be listed by name; `*` does not count.
+    fn reject_cross_site_request<B>(
+        &self,
+        request: &Request<B>,
+        what: &str,
+        advice: &str,
+    ) -> Result<(), Problem> {
         let (origin, site) =
             (request.headers().get(ORIGIN), request.headers().get("sec-fetch-site"));
         let is_own = match site {
@@ -128,10 +144,8 @@ impl AccessPolicy {
         let origin = origin.map_or("another site".to_owned(), |origin| {
             format!("{:?}", query::shown(origin.as_bytes()))
         });
-        let detail = format!(
-            "Basic credentials from {origin}: list the origin in --cors-origins, or send \
-             Authorization: Bearer USER:PASSWORD"
-        );
+        let detail =
+            format!("{what} from {origin}: list the origin in --cors-origins, or {advice}");
         Err(Problem::new(Kind::Forbidden, detail))
     }
 
@@ -144,15 +158,14 @@ impl AccessPolicy {
         Problem::new(Kind::Unauthorised, format!("send Authorization: Bearer {wanted}"))
     }
 
-    /// Rejects a `Host` that is not an IP address or localhost (against DNS rebinding), and a POST
-    /// from an origin that is not allowed.
+    /// Rejects a `Host` that is not an IP address or localhost (against DNS rebinding), and the
+    /// requests of other sites.
     fn authorize_without_token<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         if !host::of(request).is_none_or(host::is_literal) {
             let detail = "without --token, Host must be an IP address or localhost";
             return Err(Problem::new(Kind::Forbidden, detail));
         }
-        // POST is the only write that a browser sends cross-origin without a preflight.
-        if request.method() == Method::POST { self.origins.check(request) } else { Ok(()) }
+        self.reject_cross_site_request(request, "a request without a token", "set --token")
     }
 }
 
