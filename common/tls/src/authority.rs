@@ -1,4 +1,4 @@
-//! A throwaway certificate authority, for development and tests. Its key is never written.
+//! A certificate authority.
 //!
 //! The certificates have the key identifiers and usages that OpenSSL's strict mode requires, which
 //! is Python's default since 3.13.
@@ -9,19 +9,26 @@ use std::ops::Range;
 use std::path::Path;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData,
 };
 use rustls::pki_types::UnixTime;
 use time::{Duration, OffsetDateTime};
 
-use crate::Files;
+use crate::files::Content;
+use crate::{Certificate, Error, FileProblem, Files, pem};
+
+/// A certificate is valid from this long ago, for the clients whose clocks are behind.
+const BACKDATING: Duration = Duration::DAY;
 
 /// The names of this machine's loopback interface.
 pub const LOOPBACK_NAMES: &[&str] = &["localhost", "127.0.0.1", "::1"];
 
 /// A self-signed authority.
-pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    pem: String,
+}
 
 /// A certificate with its key, in PEM.
 #[derive(Clone)]
@@ -41,16 +48,53 @@ impl Authority {
     ///
     /// If the system has no source of randomness.
     pub fn new(common_name: &str) -> io::Result<Self> {
-        let mut params = params(common_name, &[], -1..3650)?;
+        let mut params = params(common_name, &[], -BACKDATING..Duration::days(3650))?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let issuer = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(params, key));
-        issuer.map(Self).map_err(io::Error::other)
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let pem = params.self_signed(&key).map_err(io::Error::other)?.pem();
+        Ok(Self { issuer: Issuer::new(params, key), pem })
+    }
+
+    /// The authority in the file `ca` that `key` belongs to.
+    pub(crate) fn load(ca: &Content, key: &Content) -> Result<Self, Error> {
+        let cannot_issue = |why: &str| key.error(FileProblem::CannotIssue(why.to_owned()));
+        let listed = pem::certificates(&ca.bytes).map_err(|problem| ca.error(problem))?;
+        let keys = pem::keys(&key.bytes).map_err(|problem| key.error(problem))?;
+        let pair = KeyPair::try_from(&keys[0])
+            .map_err(|_| cannot_issue("convert the key to PKCS#8 with `openssl pkey`"))?;
+        let public_key = pair.subject_public_key_info();
+        let own = listed.iter().filter(|it| it.is_authority && it.public_key == public_key);
+        let own = own.max_by_key(|it| it.not_after);
+        let own = own.ok_or_else(|| key.error(FileProblem::KeyMismatch(ca.path.clone())))?;
+        if own.not_after < UnixTime::now().as_secs() {
+            return Err(ca.error(FileProblem::Expired(own.not_after)));
+        }
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, own.common_name().unwrap_or_default());
+        if let Some(id) = &own.key_identifier {
+            params.key_identifier_method = KeyIdMethod::PreSpecified(id.clone());
+        }
+        let rebuilt = params.self_signed(&pair).ok().and_then(|it| Certificate::parse(it.der()));
+        if rebuilt.is_none_or(|it| it.subject != own.subject) {
+            return Err(cannot_issue(
+                "the authority's subject must be only a common name, in UTF-8",
+            ));
+        }
+        Ok(Self {
+            issuer: Issuer::new(params, pair),
+            pem: String::from_utf8_lossy(&ca.bytes).into(),
+        })
+    }
+
+    /// The authority's private key, in PEM.
+    pub fn key_pem(&self) -> String {
+        self.issuer.key().serialize_pem()
     }
 
     /// The authority's certificate, in PEM.
     pub fn pem(&self) -> String {
-        self.0.pem()
+        self.pem.clone()
     }
 
     /// Issues a certificate for a year. With `names` (DNS names and IP addresses) it is for servers
@@ -74,7 +118,26 @@ impl Authority {
         names: &[&str],
         days: Range<i16>,
     ) -> io::Result<Issued> {
-        let mut params = params(common_name, names, days)?;
+        let [start, end] = [days.start, days.end].map(|count| Duration::days(count.into()));
+        self.issue_during(common_name, names, start..end)
+    }
+
+    pub(crate) fn issue_for(
+        &self,
+        common_name: &str,
+        names: &[&str],
+        lifetime: std::time::Duration,
+    ) -> io::Result<Issued> {
+        self.issue_during(common_name, names, -BACKDATING..Duration::ZERO + lifetime)
+    }
+
+    fn issue_during(
+        &self,
+        common_name: &str,
+        names: &[&str],
+        validity: Range<Duration>,
+    ) -> io::Result<Issued> {
+        let mut params = params(common_name, names, validity)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -83,7 +146,7 @@ impl Authority {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         let key = KeyPair::generate().map_err(io::Error::other)?;
-        let cert = params.signed_by(&key, &self.0).map_err(io::Error::other)?;
+        let cert = params.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
         Ok(Issued { cert: cert.pem(), key: key.serialize_pem(), ca: self.pem() })
     }
 }
@@ -120,13 +183,17 @@ impl std::fmt::Debug for Issued {
     }
 }
 
-fn params(common_name: &str, names: &[&str], days: Range<i16>) -> io::Result<CertificateParams> {
+/// `validity` counts from now.
+fn params(
+    common_name: &str,
+    names: &[&str],
+    validity: Range<Duration>,
+) -> io::Result<CertificateParams> {
     let names: Vec<_> = names.iter().map(|&name| name.to_owned()).collect();
     let mut params = CertificateParams::new(names).map_err(io::Error::other)?;
     params.distinguished_name.push(DnType::CommonName, common_name);
     let now = OffsetDateTime::UNIX_EPOCH + Duration::seconds(UnixTime::now().as_secs() as i64);
-    params.not_before = now + Duration::days(days.start.into());
-    params.not_after = now + Duration::days(days.end.into());
+    (params.not_before, params.not_after) = (now + validity.start, now + validity.end);
     Ok(params)
 }
 

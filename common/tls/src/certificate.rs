@@ -10,6 +10,7 @@ use yasna::tags::{TAG_BMPSTRING, TAG_UTCTIME};
 use yasna::{ASN1Result, BERReader, BERReaderSeq, Tag};
 
 const COMMON_NAME: &[u64] = &[2, 5, 4, 3];
+const SUBJECT_KEY_IDENTIFIER: &[u64] = &[2, 5, 29, 14];
 const SUBJECT_ALT_NAME: &[u64] = &[2, 5, 29, 17];
 const BASIC_CONSTRAINTS: &[u64] = &[2, 5, 29, 19];
 const EXTENDED_KEY_USAGE: &[u64] = &[2, 5, 29, 37];
@@ -33,6 +34,7 @@ pub struct Certificate {
     pub(crate) issuer: Vec<u8>,
     pub(crate) subject: Vec<u8>,
     pub(crate) public_key: Vec<u8>,
+    pub(crate) key_identifier: Option<Vec<u8>>,
     pub(crate) der: CertificateDer<'static>,
 }
 
@@ -86,6 +88,7 @@ impl Certificate {
             issuer,
             subject: fields.next().read_der()?,
             public_key: fields.next().read_der()?,
+            key_identifier: None,
             der: der.to_vec().into(),
         };
         while fields.next().lookahead_tag().is_ok() {
@@ -111,6 +114,8 @@ impl Certificate {
                 list.collect_sequence_of(|name| name.read_tagged_der())
             })?;
             self.names = names.iter().filter_map(host_name).collect();
+        } else if id.components() == SUBJECT_KEY_IDENTIFIER {
+            self.key_identifier = yasna::parse_ber(&value, |id| id.read_bytes()).ok();
         } else if id.components() == EXTENDED_KEY_USAGE {
             let usages =
                 yasna::parse_ber(&value, |list| list.collect_sequence_of(|id| id.read_oid()))?;

@@ -11,8 +11,8 @@ use rustls::{ClientConfig, ServerConfig};
 use crate::files::Contents;
 use crate::identity::Identity;
 use crate::suites::Suites;
-use crate::trust::{ClientVerifier, PROVIDER, SYSTEM, Trust};
-use crate::{AuthClients, Certificate, Error, FileProblem, Files};
+use crate::trust::{ClientVerifier, PROVIDER, SYSTEM, Trust, verify_name};
+use crate::{AuthClients, Certificate, Error, FileProblem, Files, server_name};
 
 /// A program's certificate and key, and the authorities that it trusts.
 ///
@@ -72,6 +72,12 @@ impl Credentials {
     /// The program's own certificate.
     pub fn certificate(&self) -> Option<&Certificate> {
         self.identity.as_ref().map(Identity::leaf)
+    }
+
+    /// Whether a client that connects to `host` accepts the name in the program's own certificate.
+    pub fn has_name(&self, host: &str) -> bool {
+        let both = self.certificate().zip(server_name(host).ok());
+        both.is_some_and(|(own, name)| verify_name(&own.der, &name).is_ok())
     }
 
     /// When the first of the certificate, its chain and its authority expires, in Unix seconds.

@@ -82,4 +82,6 @@ pub enum FileProblem {
     Version1,
     #[error("the certificate is not for servers; issue it with extendedKeyUsage serverAuth")]
     NotForServers,
+    #[error("cannot issue a certificate: {0}")]
+    CannotIssue(String),
 }

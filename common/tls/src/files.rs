@@ -55,7 +55,7 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    fn read(flag: &'static str, path: &Path) -> Result<Self, Error> {
+    pub(crate) fn read(flag: &'static str, path: &Path) -> Result<Self, Error> {
         // An error that quoted this "path" would put the key in the log.
         if path.to_string_lossy().contains("-----BEGIN") {
             return Err(Error::File { flag, path: "...".into(), problem: FileProblem::NotAPath });
@@ -68,6 +68,12 @@ impl Content {
             Ok(_) => Ok(content),
             Err(error) => Err(content.error(FileProblem::Unreadable(error.to_string()))),
         }
+    }
+
+    /// Other bytes, whose problems are reported for this file.
+    #[cfg(any(test, feature = "authority"))]
+    pub(crate) fn with_bytes(self, bytes: Vec<u8>) -> Self {
+        Self { bytes, ..self }
     }
 
     pub(crate) fn error(&self, problem: FileProblem) -> Error {

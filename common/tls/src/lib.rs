@@ -2,7 +2,7 @@
 //!
 //! [`ServerTls`] and [`ClientTls`] turn PEM [`Files`] into rustls configurations, and can reload
 //! them when the files change. [`blocking`] and `asynchronous` (feature `tokio`) have streams that
-//! are either clear text or TLS. `authority` (feature `authority`) issues throwaway certificates.
+//! are either clear text or TLS. `authority` (feature `authority`) issues certificates.
 //! A node uses [`session`] in its event loops, and [`LinkConfigs`] with other nodes.
 //!
 //! ```no_run
@@ -28,6 +28,8 @@ mod error;
 mod files;
 mod handshake;
 mod identity;
+#[cfg(any(test, feature = "authority"))]
+mod issuer;
 mod link;
 mod pem;
 mod reload;
@@ -44,6 +46,8 @@ pub use discovered::host_of;
 pub use error::{Error, FileProblem};
 pub use files::Files;
 pub use handshake::{HANDSHAKE_TIMEOUT, explain, explain_io, server_name, starts_tls};
+#[cfg(any(test, feature = "authority"))]
+pub use issuer::Issuer;
 pub use link::LinkConfigs;
 pub use reload::{ClientTls, Reloadable, ServerTls};
 pub use rustls;

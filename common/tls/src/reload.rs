@@ -27,8 +27,11 @@ pub struct Reloadable<T>(Arc<Shared<T>>);
 
 type Build<T> = dyn Fn(&Credentials) -> Result<T, Error> + Send + Sync;
 
+type Read = dyn Fn() -> Result<Contents, Error> + Send + Sync;
+
 struct Shared<T> {
     files: Files,
+    read: Box<Read>,
     build: Box<Build<T>>,
     /// Apart from `current`, so that no connection waits while files are parsed.
     history: Mutex<History>,
@@ -90,11 +93,31 @@ impl<T: Send + Sync + 'static> Reloadable<T> {
         files: &Files,
         build: impl Fn(&Credentials) -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        let in_use = files.read()?;
+        let paths = files.clone();
+        Self::reading(files.clone(), Box::new(move || paths.read()), Box::new(build))
+    }
+
+    /// As [`Self::new`], with a certificate that `issuer` issues, and renews in time.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Issuer::issue`](crate::Issuer::issue) and of `build`.
+    #[cfg(any(test, feature = "authority"))]
+    pub fn issuing(
+        issuer: crate::Issuer,
+        build: impl Fn(&Credentials) -> Result<T, Error> + Send + Sync + 'static,
+    ) -> Result<Self, Error> {
+        let files = Files { ca: Some(issuer.ca.clone()), ..Files::default() };
+        Self::reading(files, Box::new(issuer.into_reader()), Box::new(build))
+    }
+
+    fn reading(files: Files, read: Box<Read>, build: Box<Build<T>>) -> Result<Self, Error> {
+        let in_use = read()?;
         Ok(Self(Arc::new(Shared {
-            files: files.clone(),
+            files,
+            read,
             current: Mutex::new(Current::build(&in_use, &build)?),
-            build: Box::new(build),
+            build,
             history: Mutex::new(History { last_read: Ok(in_use.clone()), in_use }),
         })))
     }
@@ -139,7 +162,7 @@ impl<T: Send + Sync + 'static> Reloadable<T> {
     /// the configuration stays.
     pub fn poll(&self) {
         let mut history = lock(&self.0.history);
-        let read = self.0.files.read();
+        let read = (self.0.read)();
         if read != history.last_read {
             history.last_read = read;
             return;
