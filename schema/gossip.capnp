@@ -44,6 +44,9 @@ struct Datagram {
   clusterName @29 :Text;   # the `--cluster-name` of the sender or of `namedBy`; absent if none
   namedBy @30 :Id;         # the live member that has that name; absent if it is the sender
   passwords @31 :PasswordProofs; # with `join`, and with `ping` and `ack` between members
+  # From a member, in a datagram that is encrypted with its own key (feature bit 60).
+  closed @32 :Bool;        # it accepts no other secret
+  formerKey @33 :Data;     # it also accepts this key; if empty, also unsigned datagrams
 }
 
 # Lets the receiver test whether it has one of the sender's passwords.
@@ -149,6 +152,7 @@ struct Report {
   rebalancingPace @65 :UInt8; # that its clients tolerate: 1 least to 4 full, 5 idle; 0 if unknown
   stopping @66 :Bool;      # its drain is half over, it stops during a leave, or it leaves urgently
   lostWrites @67 :Bool;    # it has found in the last 10 minutes that writes may have been lost
+  certificateLacksName @68 :Bool; # clients cannot verify it under a name that it announces
 }
 
 struct RelayedReport {

@@ -39,6 +39,7 @@ struct Hello {
 struct Challenge {
   nonce @0 :Id;            # used once
   mac @1 :Id;              # over hello and this nonce
+  formerMac @2 :Id;        # the same with the key that the cluster is replacing, or zero (bit 60)
 }
 
 struct Welcome {
@@ -136,6 +137,15 @@ struct ShardMessage {
       ageMicros @41 :UInt64; # a subscriber that is younger is owed none of them
     }
     missedEvents @42 :UInt64; # the same age, for keyspace notifications (feature bit 59)
+    pauseClients :group {    # CLIENT PAUSE; the answer is `heldUntil`, in RESP (feature bit 60)
+      timeoutMillis @43 :UInt32;
+      includesReads @44 :Bool;
+    }
+    restartPause :group {    # the reply to CLIENT PAUSE is due, so its timeout starts (bit 60)
+      timeoutMillis @45 :UInt32;
+      heldUntil @46 :UInt64; # the end of that pause's wait, by the receiver's clock
+    }
+    unpauseClients @47 :Void; # CLIENT UNPAUSE (feature bit 60)
   }
 }
 

@@ -20,6 +20,7 @@ mod identity;
 mod leave;
 mod leave_relay;
 mod listener;
+mod login;
 mod metrics;
 mod page;
 mod recovery;

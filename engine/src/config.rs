@@ -19,7 +19,6 @@ pub(crate) mod flags;
 mod given;
 mod host;
 mod listen;
-mod password;
 mod print;
 pub(crate) mod redis;
 mod redis_files;
@@ -27,7 +26,7 @@ mod resolve;
 mod standalone;
 mod tls;
 mod validate;
-mod values;
+pub(crate) mod values;
 
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
@@ -36,6 +35,7 @@ use std::time::Duration;
 
 use log::LevelFilter;
 use piccolo_core::shard::{Acks, MigrationBudget};
+use piccolo_program::password;
 use piccolo_store::Policy;
 use piccolo_wal::DiskSettings;
 
@@ -87,8 +87,8 @@ pub(crate) struct ServeConfig {
     pub(crate) advertise_peer: SocketAddr,
     /// Password of `AUTH`. Default none, which is allowed only if clients connect over loopback.
     pub(crate) requirepass: Option<String>,
-    /// File with the keys by which nodes authenticate each other. Default none: any machine that
-    /// reaches `peer` can join.
+    /// File with the keys by which nodes authenticate each other. Default none: the keys are
+    /// derived from the password, if there is one.
     pub(crate) cluster_key: Option<PathBuf>,
     /// Number of shards, each a thread, at most [`Self::SHARDS_MAX`]. Default: the number of
     /// cores that `pin` lists, if it is a list; else the machine's cores minus one.
@@ -178,7 +178,13 @@ impl ServeConfig {
         }
         let mut given = given.over(lower);
         given.validate_tls()?;
-        given.requirepass = password::resolve(&given)?;
+        if let Some(file) = &given.password_file {
+            if given.requirepass.is_some() {
+                return Err(ConfigError::TwoPasswords);
+            }
+            let unusable = |why| ConfigError::PasswordFile { file: file.clone(), why };
+            given.requirepass = Some(password::read(file).map_err(unusable)?);
+        }
         let attempt = || Self::from_settings(&given, cores);
         let config = if print_config { attempt() } else { resolve::retry_transient(attempt) }?;
         config.check_client_listeners()?;

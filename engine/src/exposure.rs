@@ -12,14 +12,10 @@ const MIXED_MODE: &str =
     "also accepts clear text: set --tls-mode require once all nodes and clients use TLS";
 const CLEAR_PORT: &str =
     "also accepts clear text: remove the clear: addresses of --listen once all clients use TLS";
-const NO_CLUSTER_KEY: &str = "has no --cluster-key, so any host that reaches its peer port can \
-    forge gossip: give all nodes the same key";
-const PASSWORD_WITHOUT_KEY: &str = "has no --cluster-key, so any host that reaches its peer port \
-    can join and read all keys without the password: give all nodes the same key";
 const NO_PASSWORD: &str = "serves clients without a password: set --requirepass, and give a \
     password to each user that ACL LIST shows with `on` and `nopass`";
-const NO_ADMIN_TOKEN: &str = "has no --admin-token, so any program on its machine can make it \
-    leave or remove members: give it a token";
+const NO_ADMIN_TOKEN: &str = "has neither --admin-token nor a password, so any program on its \
+    machine can make it leave or remove members: give it a token";
 
 /// The settings that decide what other machines can do to a node.
 #[derive(Clone, Debug)]
@@ -35,16 +31,14 @@ impl Exposure {
         let is_peer_port_open = !config.peer.ip().is_loopback();
         let is_open = config.is_open() || is_peer_port_open || !config.admin.ip().is_loopback();
         let mode = config.given.effective_tls_mode();
-        // Under `--tls-mode require`, a peer needs a certificate to reach the keys.
         let has_password = config.requirepass.is_some() || config.given.acl_file.is_some();
-        let bypasses_password = has_password && mode != Some(Mode::Require);
-        let no_key = if bypasses_password { PASSWORD_WITHOUT_KEY } else { NO_CLUSTER_KEY };
+        let lacks_admin_secret =
+            config.has_admin_port() && config.admin_token.is_none() && !has_password;
         let warnings = [
             (mode.is_none(), NO_TLS),
             (mode.is_some_and(Mode::accepts_clear_text), MIXED_MODE),
             (mode == Some(Mode::Require) && has_open_clear_port(&config.given), CLEAR_PORT),
-            (is_peer_port_open && config.cluster_key.is_none(), no_key),
-            (config.has_admin_port() && config.admin_token.is_none(), NO_ADMIN_TOKEN),
+            (lacks_admin_secret, NO_ADMIN_TOKEN),
         ];
         let applying = warnings.into_iter().filter(|&(applies, _)| applies && is_open);
         // A client whose certificate names a restricted user can still log in as `default`.
@@ -117,22 +111,18 @@ mod tests {
         let keyed = "--tls-cert=c --tls-ca=a --cluster-key=k";
         let mutual = &*format!("{keyed} --tls-auth-clients=yes");
         for (flags, is_anonymous, expected) in [
-            ("", true, &[NO_PASSWORD, NO_TLS, PASSWORD_WITHOUT_KEY, NO_ADMIN_TOKEN][..]),
-            ("--tls-cert=c --tls-ca=a --admin-token=t", false, &[NO_CLUSTER_KEY]),
+            ("", true, &[NO_PASSWORD, NO_TLS][..]),
+            ("--tls-cert=c --tls-ca=a --admin-token=t", false, &[]),
             ("--admin-token=t --cluster-key=k", false, &[NO_TLS]),
-            (keyed, false, &[NO_ADMIN_TOKEN]),
-            (
-                &format!("{mutual} --tls-mode=prefer"),
-                true,
-                &[NO_PASSWORD, MIXED_MODE, NO_ADMIN_TOKEN],
-            ),
+            (keyed, false, &[]),
+            (&format!("{mutual} --tls-mode=prefer"), true, &[NO_PASSWORD, MIXED_MODE]),
             (&format!("{mutual} --admin-token=t"), true, &[]),
             (
                 &format!("{mutual} --listen=0.0.0.0:7379,clear:0.0.0.0:1"),
                 true,
-                &[NO_PASSWORD, CLEAR_PORT, NO_ADMIN_TOKEN],
+                &[NO_PASSWORD, CLEAR_PORT],
             ),
-            (&format!("{mutual} --tls-auth-clients-user=CN"), true, &[NO_PASSWORD, NO_ADMIN_TOKEN]),
+            (&format!("{mutual} --tls-auth-clients-user=CN"), true, &[NO_PASSWORD]),
         ] {
             let expected: Vec<_> = expected.iter().map(|text| format!("a {text}")).collect();
             assert_eq!(
@@ -140,6 +130,12 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn an_admin_port_needs_a_token_or_a_password() {
+        let flags = "--peer=192.0.2.1:7380 --cluster-key=k --tls-cert=c";
+        assert_eq!(exposure(flags).own_warnings("a", true), [format!("a {NO_ADMIN_TOKEN}")]);
     }
 
     #[test]

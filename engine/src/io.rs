@@ -37,6 +37,7 @@ mod wal_fsync;
 mod wal_thread;
 mod worker;
 
+pub(crate) use clock::random_u128;
 pub(crate) use error::NodeError;
 pub(crate) use fs_directory::FsDirectory;
 
@@ -58,7 +59,7 @@ use crate::admin::{self, Metrics, Requests, Status, View};
 use crate::config::{ServeConfig, Start};
 use crate::exposure::Exposure;
 use crate::tls::NodeTls;
-use admin_token::AdminToken;
+use admin_token::{AdminToken, TokenFiles};
 use clock::Clock;
 use cluster_keys::ClusterKeys;
 use data_directory::DataDirectory;
@@ -137,9 +138,9 @@ pub(crate) fn run_node_reporting(
 /// Loads the files of the cluster key, the admin token, TLS and the users as a node would. Opens
 /// no port and no data directory.
 pub(crate) fn check_node_files(config: &ServeConfig) -> Result<(), NodeError> {
-    ClusterKeys::load(config.cluster_key.clone())?;
+    ClusterKeys::load(config)?;
     admin_access(config)?;
-    NodeTls::load(&config.given)?;
+    NodeTls::load(config)?;
     user_files::load_acl_file(SharedCounters::default().users(), config.given.acl_file.as_deref())
 }
 
@@ -172,8 +173,8 @@ impl Startup {
     /// number of clients that can be opened, and the settings from Kubernetes.
     fn prepare(config: &mut ServeConfig) -> Result<Self, NodeError> {
         let clock = Clock::start();
-        let keys = ClusterKeys::load(config.cluster_key.clone())?;
-        let (access, tls) = (admin_access(config)?, Arc::new(NodeTls::load(&config.given)?));
+        let keys = ClusterKeys::load(config)?;
+        let (access, tls) = (admin_access(config)?, Arc::new(NodeTls::load(config)?));
         let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
         config.clients_max = fd_budget.clients_max(config.clients_max);
         let (mut directory, load) = redis_directory::open(config)?;
@@ -319,7 +320,7 @@ fn check_has_no_other_member(directory: &DataDirectory) -> Result<(), NodeError>
 
 /// The id with which the directory resumes, or else a new one.
 fn instance_id(directory: Option<&DataDirectory>) -> NodeId {
-    let random = NodeId(clock::random_u128());
+    let random = NodeId(random_u128());
     directory.map_or(random, |directory| directory.wal_loader.resuming_instance_id(random))
 }
 
@@ -360,13 +361,10 @@ fn starting_status(config: &ServeConfig, me: NodeId) -> Status {
     }
 }
 
-/// The access rules of the admin port. Reads the file of `--admin-token`.
+/// The access rules of the admin port. Reads the files of its tokens.
 fn admin_access(config: &ServeConfig) -> Result<admin::Access, NodeError> {
-    let token = config
-        .admin_token
-        .as_ref()
-        .map(|path| admin::Token::read(path).map_err(NodeError::AdminToken));
-    Ok(admin::Access { token: token.transpose()?, open_probes: config.admin_open_probes })
+    let access = admin::Access { open_probes: config.admin_open_probes, ..Default::default() };
+    TokenFiles::of(config).read_into(access).map_err(NodeError::AdminToken)
 }
 
 /// The startup line of the server log.
@@ -384,6 +382,9 @@ fn startup_message(config: &ServeConfig, directory: Option<&DataDirectory>) -> S
             format!("rejoining the cluster recorded in its directory {}", settings.path.display())
         }
         Start::Create => "creating a cluster".to_owned(),
+        Start::Join { seeds, .. } if config.given.bootstrap == Some(true) => {
+            format!("joining via {}, or else creating a cluster", seeds.join(", "))
+        }
         Start::Join { seeds, expect: None } => format!("joining via {}", seeds.join(", ")),
         Start::Join { seeds, .. } if !config.is_founder => {
             format!(
@@ -431,7 +432,7 @@ fn new_gossip(
     me: NodeId,
     now: Now,
 ) -> Result<Gossip, NodeError> {
-    let fresh = ClusterId(clock::random_u128());
+    let fresh = ClusterId(random_u128());
     let start = match &config.start {
         Start::Create => GossipStart::Create(fresh),
         Start::Join { expect, .. } => {
@@ -457,6 +458,6 @@ fn new_gossip(
             | if config.given.is_cache() { features::CACHE } else { 0 }
             | config.disk.as_ref().map_or(0, |_| features::DATA_DIRECTORY),
     };
-    let seed = clock::random_u128() as u64;
+    let seed = random_u128() as u64;
     Gossip::new(me, start, GossipConfig::default(), now.moment, seed).map_err(NodeError::Gossip)
 }

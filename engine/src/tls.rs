@@ -8,9 +8,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use piccolo_tls::rustls::server::NoServerSessionStorage;
 use piccolo_tls::rustls::{ClientConfig, ServerConfig};
-use piccolo_tls::{AuthClients, CertificateUser, Error, LinkConfigs, Mode, Reloadable};
+use piccolo_tls::{
+    AuthClients, CertificateUser, Credentials, Error, LinkConfigs, Mode, Reloadable,
+};
 
-use crate::config::GivenSettings;
+use crate::config::ServeConfig;
 pub(crate) use ports::{ClearTextConnection, Counters, Failure, Port, PortCounters};
 
 /// The TLS state of a node. The default is that of a node without a certificate.
@@ -32,11 +34,14 @@ pub(crate) struct Configs {
     pub(crate) links: LinkConfigs,
     /// For the targets of MIGRATE.
     pub(crate) migrate: Arc<ClientConfig>,
+    /// The certificate lacks a host name that the node announces to clients.
+    pub(crate) lacks_name: bool,
 }
 
 impl NodeTls {
     /// Loads the files, if there are any, and starts to watch them.
-    pub(crate) fn load(settings: &GivenSettings) -> Result<Self, Error> {
+    pub(crate) fn load(config: &ServeConfig) -> Result<Self, Error> {
+        let settings = &config.given;
         let Some(mode) = settings.effective_tls_mode() else { return Ok(Self::default()) };
         let auth_clients = settings.tls_auth_clients.unwrap_or_default();
         // Health probes have no certificate, so the admin port demands one for each request.
@@ -46,7 +51,8 @@ impl NodeTls {
         let suites = settings.tls_suites().map_err(Error::List)?;
         let needs_links = settings.join.is_some();
         let was_trusted = AtomicBool::new(false);
-        let configs = Reloadable::new(&settings.tls_files(), move |credentials| {
+        let announced: Vec<String> = config.advertised_hosts.names().cloned().collect();
+        let build = move |credentials: &Credentials| {
             let credentials = &credentials.with_suites(suites.clone());
             if needs_links {
                 credentials.check_version()?;
@@ -61,6 +67,7 @@ impl NodeTls {
                 admin: Arc::new(credentials.server_config(auth_admin, &[])?),
                 links: LinkConfigs::new(credentials, &peer_names)?,
                 migrate: Arc::new(credentials.client_config()),
+                lacks_name: warn_of_missing_name(credentials, &announced),
             };
             // Open links would hide a wrong renewal until a peer restarts. A single node needs no
             // links, so it may start with such a certificate.
@@ -76,7 +83,11 @@ impl NodeTls {
             }
             credentials.warn_if_unnamed();
             Ok(configs)
-        })?;
+        };
+        let configs = match config.certificate_issuer() {
+            Some(issuer) => Reloadable::issuing(issuer, build),
+            None => Reloadable::new(&settings.tls_files(), build),
+        }?;
         tracing::info!("TLS is on, with --tls-mode {mode} and --tls-auth-clients {auth_clients}");
         if auth_clients == AuthClients::Yes && mode.accepts_clear_text() {
             tracing::warn!("clients in clear text need no certificate until --tls-mode is require");
@@ -103,4 +114,16 @@ impl NodeTls {
     pub(crate) fn accepts_clear_text(&self) -> bool {
         self.configs.is_none() || self.mode.accepts_clear_text()
     }
+}
+
+/// Returns whether one of the `announced` names is missing.
+fn warn_of_missing_name(credentials: &Credentials, announced: &[String]) -> bool {
+    let Some(name) = announced.iter().find(|name| !credentials.has_name(name)) else {
+        return false;
+    };
+    tracing::warn!(
+        "this node announces the name {name}, which its certificate lacks, so cluster and Sentinel \
+         clients cannot connect: issue the certificate with that name, or use --tls-ca-key"
+    );
+    true
 }

@@ -22,9 +22,11 @@ mod old_members;
 mod passwords;
 mod rejoin;
 mod report_relay;
+mod secrets;
 mod takeover;
 #[cfg(test)]
 mod tests;
+mod unsigned;
 
 pub use leave::RemoveError;
 
@@ -49,10 +51,11 @@ use crate::member::{Member, State, check_name, check_zone, is_unicast_destinatio
 use crate::mismatch::{ClusterNames, Passwords, Refused};
 use crate::name_checks::NameChecks;
 use crate::pending_join::PendingJoin;
-use crate::protocol::auth::{Authenticator, Keys};
+use crate::protocol::auth::{AuthFault, Authenticator};
 use crate::protocol::cipher::Salt;
 use crate::protocol::clock::ClockReading;
 use crate::protocol::credentials::Credentials;
+use crate::protocol::keyring::Signature;
 use crate::protocol::leave::LeaveMessage;
 use crate::protocol::message::{Body, Message};
 use crate::protocol::reject::Reject;
@@ -161,6 +164,9 @@ pub struct Gossip {
     seeds: Vec<SocketAddr>,
     /// Whether the caller has seed names to resolve.
     has_seed_names: bool,
+    /// Until then, a seed is known to lead to a member although it is no other member's address: it
+    /// is this node's own, or a member has answered from it, as behind a load balancer.
+    has_seed_alias_until: Moment,
 
     /// The membership table, including this node.
     table: Table,
@@ -263,6 +269,7 @@ impl Gossip {
             refused: None,
             phase,
             seeds: Vec::new(),
+            has_seed_alias_until: Moment(0),
             has_seed_names: matches!(start, Start::Join { .. }),
             table,
             detector,
@@ -296,6 +303,11 @@ impl Gossip {
     /// introduces itself to the silent seeds.
     pub fn set_seeds(&mut self, seeds: &[SocketAddr]) {
         let own = self.own_peer_address;
+        if seeds.contains(&own) {
+            self.has_seed_alias_until = Moment::NEVER;
+        } else if self.has_seed_alias_until == Moment::NEVER {
+            self.has_seed_alias_until = Moment(0);
+        }
         let known = std::mem::take(&mut self.seeds);
         let usable =
             seeds.iter().copied().filter(|seed| *seed != own && is_unicast_destination(*seed));
@@ -314,12 +326,6 @@ impl Gossip {
         }
     }
 
-    /// Sets the cluster keys: the first key encrypts outgoing datagrams, and an incoming datagram
-    /// must verify with any of them. `None` turns both off.
-    pub fn set_keys(&mut self, keys: Option<Keys>) {
-        self.authenticator.set_keys(keys);
-    }
-
     /// Handles one datagram that arrived from `from`.
     ///
     /// # Errors
@@ -336,10 +342,13 @@ impl Gossip {
         // A dual-stack socket reports IPv4 senders as `::ffff:10.0.0.1`, but seeds and members are
         // known by their IPv4 addresses.
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        let result = self.verify_and_decode(datagram).and_then(|(message, number)| {
-            self.check_replay(now, from, &message, number)?;
-            self.dispatch_unless_mismatched(now, from, message)
-        });
+        let result = match self.verify_and_decode(datagram) {
+            Ok(verified) => self.receive_verified(now, from, verified),
+            Err(Reject::Unauthentic(AuthFault::Key)) if self.has_password_keys() => {
+                self.receive_unsigned(now, from, datagram)
+            }
+            Err(reject) => Err(reject),
+        };
         result.inspect_err(|reject| self.stats.count_reject(reject))
     }
 
@@ -359,7 +368,10 @@ impl Gossip {
             match timer {
                 Timer::Create => self.try_create_cluster(now),
                 Timer::Join => self.try_join(now),
-                Timer::Probe => self.end_probe_and_start_next(now),
+                Timer::Probe => {
+                    self.close_if_possible();
+                    self.end_probe_and_start_next(now);
+                }
                 Timer::ProbeTimeout => self.probe_indirectly(),
                 Timer::Nack => self.send_due_nacks(now),
                 Timer::NameCheck => self.advance_name_checks(now),
@@ -518,6 +530,7 @@ impl Gossip {
     /// Enters a cluster; as its creator if this node chose the cluster's id. Starts a member's
     /// timers, emits `Event::Entered`, and loads the roster of a rejoin.
     fn enter_cluster(&mut self, now: Moment, cluster: ClusterId, locator: Locator) {
+        self.open_for_cluster(cluster);
         (self.cluster, self.locator) = (cluster, locator);
         self.phase = LifecyclePhase::Member;
         self.timers = Timers::new();
@@ -530,6 +543,7 @@ impl Gossip {
         self.emit(Event::Entered { cluster, created });
         if let Some(rejoin) = std::mem::take(&mut self.pending_join).rejoin {
             self.load_roster_members(now, rejoin.roster);
+            self.close_if_possible();
         }
     }
 
@@ -578,21 +592,40 @@ impl Gossip {
         if self.takeovers.is_rolled_back() && body != Body::ConfirmRollback {
             return 0;
         }
-        if self.outbox.len() >= self.config.actions_max {
-            self.stats.datagrams_dropped += 1;
-            return 0;
-        }
         let (from, from_name) = (self.id, self.name.clone());
         let credentials = if matches!(body, Body::ShortHeartbeat { .. }) {
             Credentials::default()
         } else {
             let (name, proofs) = (self.cluster_name_to_send(), self.proofs_to_send(to_id, &body));
-            Credentials { name, proofs }
+            Credentials { name, proofs, accepted: None }
         };
-        let message = Message { cluster, from, from_name, to: to_id, updates, body, credentials };
+        let mut message =
+            Message { cluster, from, from_name, to: to_id, updates, body, credentials };
+        let signature = self.signature_for(to_id);
+        if signature != Signature::Own
+            && matches!(message.body, Body::Ping(_) | Body::Join(_))
+            && self.may_have_own_keys(to_id)
+        {
+            self.queue_datagram(to, &mut message, Signature::Own);
+        }
+        self.queue_datagram(to, &mut message, signature)
+    }
+
+    fn queue_datagram(
+        &mut self,
+        to: SocketAddr,
+        message: &mut Message,
+        signature: Signature,
+    ) -> usize {
+        if self.outbox.len() >= self.config.actions_max {
+            self.stats.datagrams_dropped += 1;
+            return 0;
+        }
+        let is_for_key_holder = signature == Signature::Own && message.cluster == self.cluster;
+        message.credentials.accepted = self.accepted_to_send().filter(|_| is_for_key_holder);
         let overhead = self.authenticator.overhead_bytes();
-        let (payload, count) = encode_fitting(&message, self.config.datagram_bytes_max - overhead);
-        let datagram = self.authenticator.protect(payload);
+        let (payload, count) = encode_fitting(message, self.config.datagram_bytes_max - overhead);
+        let datagram = self.authenticator.protect(payload, signature);
         self.stats.datagrams_out += 1;
         self.stats.bytes_out += datagram.len() as u64;
         self.outbox.push_back(Action::Send { to, datagram });

@@ -24,10 +24,10 @@ pub enum Mismatch {
         /// This node's cluster name.
         ours: String,
     },
-    /// Both have passwords, and they share none.
+    /// One has a password that the other lacks.
     #[error(
         "shares no password with this node: if the two belong together, give the new node the \
-         cluster's --requirepass; if not, correct --join"
+         same --requirepass as the members have; if not, correct --join"
     )]
     Password,
 }

@@ -16,6 +16,7 @@ use crate::config::Config;
 use crate::member::Member;
 use crate::mismatch::JoinRefusals;
 use crate::roster::Roster;
+use crate::seed_checks::SeedChecks;
 
 /// `create_wait` divided by this is the time in which other seeds may advertise another cluster.
 const CHOICE_WAIT_DIVISOR: u32 = 10;
@@ -30,6 +31,7 @@ pub(crate) struct PendingJoin {
     /// The previous instance's cluster, if this node restarted with a roster.
     pub(crate) rejoin: Option<Rejoin>,
     pub(crate) refusals: JoinRefusals,
+    pub(crate) seed_checks: SeedChecks,
 }
 
 /// State of a restarted node that is rejoining the cluster of its roster.

@@ -7,6 +7,7 @@ pub(crate) mod credentials;
 pub(crate) mod envelope;
 pub(crate) mod home;
 pub(crate) mod hot_slots;
+pub(crate) mod keyring;
 pub(crate) mod leave;
 pub(crate) mod message;
 pub(crate) mod reject;

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::release::Release;
 
+use crate::protocol::keyring::Secret;
+
 /// What a node has to persist to [resume](crate::Gossip::resume) its cluster after a restart.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Roster {
@@ -12,6 +14,8 @@ pub struct Roster {
     pub cluster: ClusterId,
     /// All other members, by name.
     pub members: Vec<RosterEntry>,
+    /// What the members demand of each other; `None` if that is not stored.
+    pub secret: Option<Secret>,
 }
 
 /// One member on a [`Roster`].

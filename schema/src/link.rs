@@ -54,6 +54,8 @@ pub struct Challenge {
     pub nonce: u128,
     /// A MAC over the hello and this nonce.
     pub mac: u128,
+    /// The same with the key that the cluster is replacing; zero if there is none.
+    pub former_mac: u128,
 }
 
 /// The frame with which the accepting node opens the link.

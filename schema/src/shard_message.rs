@@ -21,6 +21,7 @@ use crate::database::Database;
 use crate::features::RELEASE_0_8;
 use crate::ids::{Era, NodeId, Slot};
 use crate::peer_capnp::shard_message as wire;
+use crate::time::Moment;
 use cache::{CacheReport, LostSlots, read_nodes, write_nodes};
 use channel_name::ChannelName;
 use code::CodeMessage;
@@ -129,13 +130,33 @@ pub enum ShardMessage {
     Quiesce(Vec<NodeId>),
     /// The answer to `Quiesce`: whether those commands have ended in time.
     Quiesced(bool),
+    /// Pauses a shard's clients, also beyond the timeout while the sender waits for their earlier
+    /// commands. The answer is the latest end of that wait, by the receiver's clock.
+    PauseClients {
+        /// The timeout of CLIENT PAUSE.
+        timeout: Duration,
+        /// Whether all commands are paused, and not only writes.
+        includes_reads: bool,
+    },
+    /// The sender's wait is over, so the pause lasts for `timeout` from now.
+    RestartPause {
+        /// The timeout of CLIENT PAUSE.
+        timeout: Duration,
+        /// The answer to `PauseClients`.
+        held_until: Moment,
+    },
+    /// Ends the pause of a shard's clients.
+    UnpauseClients,
 }
 
 impl ShardMessage {
     /// The [feature](crate::features) that its receiver needs.
     pub fn feature(&self) -> u64 {
         match self {
-            Self::CommitStep(_, CommitStep::ReleaseUnconfirmed) => RELEASE_0_8,
+            Self::CommitStep(_, CommitStep::ReleaseUnconfirmed)
+            | Self::PauseClients { .. }
+            | Self::RestartPause { .. }
+            | Self::UnpauseClients => RELEASE_0_8,
             Self::CommitStep(..)
             | Self::EndRestore(_)
             | Self::Transfer(_)
@@ -205,6 +226,9 @@ impl ShardMessage {
             | Self::Quiesced(_)
             | Self::MissedMessages { .. }
             | Self::MissedEvents(_)
+            | Self::PauseClients { .. }
+            | Self::RestartPause { .. }
+            | Self::UnpauseClients
             | Self::LocksRenewed => false,
             Self::Transfer(transfer) => matches!(transfer, Transfer::Write { .. }),
             Self::CommitStep(_, step) => {
@@ -257,6 +281,17 @@ impl ShardMessage {
             }
             Self::Quiesce(nodes) => write_nodes(nodes, root.init_quiesce(nodes.len() as u32)),
             Self::Quiesced(has_ended) => root.set_quiesced(*has_ended),
+            Self::PauseClients { timeout, includes_reads } => {
+                let mut pause = root.init_pause_clients();
+                pause.set_timeout_millis(timeout.as_millis() as u32);
+                pause.set_includes_reads(*includes_reads);
+            }
+            Self::RestartPause { timeout, held_until } => {
+                let mut restart = root.init_restart_pause();
+                restart.set_timeout_millis(timeout.as_millis() as u32);
+                restart.set_held_until(held_until.0);
+            }
+            Self::UnpauseClients => root.set_unpause_clients(()),
             Self::MarkedSlots(Some(slots)) => root.set_marked_slots(slots),
             Self::MarkedSlots(None) => root.set_not_read_only(()),
             Self::MissedMessages { channels, age } => {
@@ -314,6 +349,15 @@ impl ShardMessage {
             wire::PopHolders(nodes) => Self::PopHolders(read_nodes(nodes.ok()?)),
             wire::Quiesce(nodes) => Self::Quiesce(read_nodes(nodes.ok()?)),
             wire::Quiesced(has_ended) => Self::Quiesced(has_ended),
+            wire::PauseClients(it) => Self::PauseClients {
+                timeout: Duration::from_millis(it.get_timeout_millis().into()),
+                includes_reads: it.get_includes_reads(),
+            },
+            wire::RestartPause(it) => Self::RestartPause {
+                timeout: Duration::from_millis(it.get_timeout_millis().into()),
+                held_until: Moment(it.get_held_until()),
+            },
+            wire::UnpauseClients(()) => Self::UnpauseClients,
             wire::MarkedSlots(slots) => Self::MarkedSlots(Some(slots.ok()?.to_vec())),
             wire::NotReadOnly(()) => Self::MarkedSlots(None),
             wire::MissedMessages(it) => Self::MissedMessages {
@@ -367,7 +411,6 @@ fn borrow_from<'a>(body: &'a [u8], part: &[u8]) -> Option<&'a [u8]> {
 mod tests {
     use super::*;
     use crate::ids::{NodeId, Term, Version};
-    use crate::time::Moment;
 
     #[test]
     fn each_message_decodes_to_what_was_encoded_and_only_as_a_whole() {
@@ -383,6 +426,9 @@ mod tests {
             ShardMessage::CommitStep([1; 26], CommitStep::ReleaseUnconfirmed),
             ShardMessage::MissedMessages { channels, age },
             ShardMessage::MissedEvents(age),
+            ShardMessage::PauseClients { timeout: Duration::from_millis(3), includes_reads: true },
+            ShardMessage::RestartPause { timeout: Duration::from_millis(3), held_until: Moment(4) },
+            ShardMessage::UnpauseClients,
             ShardMessage::CommitStep(
                 [1; 26],
                 CommitStep::WritePage(ValuePage {

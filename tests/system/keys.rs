@@ -1,4 +1,4 @@
-//! `--cluster-key` on real nodes: adding a key, rotating it, and invalid key files.
+//! `--cluster-key` on real nodes: rotating a key, and invalid key files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -62,31 +62,6 @@ fn a_key_is_rotated_under_load_and_the_old_key_is_rejected() {
     }
 }
 
-/// The steps of the guide: stop all nodes, and restart them on their directories with the key.
-#[test]
-#[ignore = "needs an optimized build"]
-fn a_cluster_with_data_directories_is_given_a_key_and_keeps_its_data() {
-    let data = folder("keys-data");
-    let mut cluster = Cluster::start_with("keys-added", 3, &[], |node| {
-        let directory = data.join(&node.name);
-        node.add_flags(["--data-dir", directory.to_str().unwrap()]);
-    });
-    let keys: Vec<String> = (0..500).map(|at| format!("key:{at}")).collect();
-    let sets: Vec<_> = keys.iter().map(|key| ["SET", key, key]).collect();
-    assert!(cluster.nodes[0].connect().call_all(&sets).iter().all(|reply| *reply == Reply::ok()));
-    cluster.nodes.iter_mut().for_each(Node::stop);
-    let file = key_file("keys-added-key", NEW_KEY);
-    for node in &mut cluster.nodes {
-        node.add_flags(["--cluster-key", file.to_str().unwrap()]);
-        node.start();
-    }
-    cluster.settle();
-    let gets: Vec<_> = keys.iter().map(|key| ["GET", key]).collect();
-    let values: Vec<_> = keys.iter().map(|key| Reply::bulk(key.as_bytes())).collect();
-    assert!(cluster.nodes[2].connect().call_all(&gets) == values, "keys are lost");
-    assert_old_key_is_rejected(&cluster);
-}
-
 fn assert_old_key_is_rejected(cluster: &Cluster) {
     let old = key_file("keys-old", OLD_KEY);
     let flags = ["--join", &cluster.seeds(), "--cluster-key", old.to_str().unwrap()];
@@ -95,7 +70,7 @@ fn assert_old_key_is_rejected(cluster: &Cluster) {
     outsider.running().wait_for_output("no cluster found yet");
     until(HANG_TIMEOUT, "a member logs why the stranger is rejected", || {
         let logs: String = cluster.nodes.iter().map(|node| node.running().printed()).collect();
-        logs.contains("is not signed with a key in --cluster-key").then_some(()).ok_or(logs)
+        logs.contains("is not signed with a key of this node").then_some(()).ok_or(logs)
     });
     for node in &cluster.nodes {
         assert!(!node.admin.members().unwrap().contains_key("stranger"), "{} knows it", node.name);

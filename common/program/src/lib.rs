@@ -20,6 +20,7 @@ pub mod exit;
 pub mod logger;
 pub mod manual;
 pub mod open_files;
+pub mod password;
 pub mod proc_stat;
 pub mod process_list;
 pub mod text;

@@ -103,6 +103,9 @@ pub struct ClusterReply {
     pub refused_nodes: Vec<RefusedNode>,
     /// What is unprotected, and what to do. It does not affect the cluster's grade.
     pub security_warnings: Vec<String>,
+    /// What needs an operator, and leads the findings of a cluster that is otherwise OK.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The members whose system clocks differ from cluster time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wrong_clocks: Vec<WrongClock>,

@@ -12,9 +12,6 @@ const FILE_BYTES_MAX: usize = 1 << 10;
 
 const GENERATE_TOKEN_ADVICE: &str = "`(umask 077; openssl rand -hex 16 >FILE)` makes one";
 
-const NOT_A_FILE_MESSAGE: &str = "--admin-token and PICCOLO_ADMIN_TOKEN take the name of a file, \
-                       not the token itself, and there is no such file";
-
 /// The bearer token of the admin port: one word of printable ASCII, which any header can carry.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
@@ -30,19 +27,32 @@ impl Token {
     ///
     /// A message that names the file and the problem, and never contains a token.
     pub fn read(path: &Path) -> Result<Self, String> {
+        Self::read_for("admin-token", path)
+    }
+
+    /// As [`Self::read`], for the file of this flag.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::read`].
+    pub fn read_for(flag: &str, path: &Path) -> Result<Self, String> {
         let mut bytes = Vec::new();
         let read = File::open(path)
             .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
         let token = match read {
             Ok(_) => Self::parse(&bytes),
             Err(error) if error.kind() == ErrorKind::NotFound && path_looks_like_token(path) => {
-                return Err(NOT_A_FILE_MESSAGE.to_owned());
+                let variable = flag.to_uppercase().replace('-', "_");
+                return Err(format!(
+                    "--{flag} and PICCOLO_{variable} take the name of a file, not the token \
+                     itself, and there is no such file"
+                ));
             }
             Err(error) => {
                 Err(format!("{error}: name the file that holds the token; {GENERATE_TOKEN_ADVICE}"))
             }
         };
-        token.map_err(|why| format!("--admin-token {}: {why}", path.display()))
+        token.map_err(|why| format!("--{flag} {}: {why}", path.display()))
     }
 
     /// Parses the contents of a token file: one word of at least 16 printable ASCII characters. A
@@ -106,10 +116,8 @@ mod tests {
 
     #[test]
     fn a_token_in_place_of_its_file_is_not_shown() {
-        assert_eq!(
-            Token::read(Path::new("0123456789abcdef0123")),
-            Err(NOT_A_FILE_MESSAGE.to_owned())
-        );
+        let message = Token::read(Path::new("0123456789abcdef0123")).unwrap_err();
+        assert!(message.contains("PICCOLO_ADMIN_TOKEN take") && !message.contains("0123"));
         let message = Token::read(Path::new("/no/such/admin.token")).unwrap_err();
         assert!(message.starts_with("--admin-token /no/such/admin.token: "), "{message}");
     }

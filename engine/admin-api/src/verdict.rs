@@ -100,6 +100,7 @@ impl ClusterReply {
             .with_slow_nodes(&self.slow_nodes)
             .with_wrong_clocks(&self.wrong_clocks)
             .with_replica_warning(self.copies)
+            .with_warnings(&self.warnings)
     }
 }
 
@@ -317,6 +318,13 @@ impl Verdict {
             self.findings.insert(0, Grade::Ok.finding(TWO_REPLICAS_WARNING));
         }
         self
+    }
+
+    /// Puts the warnings before the other findings that need no action. They do not lower the
+    /// grade, because the rolling restart that ends one waits for OK after each node.
+    fn with_warnings(mut self, warnings: &[String]) -> Self {
+        self.findings.splice(0..0, warnings.iter().map(|text| Grade::Ok.finding(text)));
+        Self::from_findings(self.findings)
     }
 
     pub(crate) fn from_findings(mut findings: Vec<Finding>) -> Self {

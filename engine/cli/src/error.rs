@@ -258,6 +258,14 @@ pub enum CliError {
         /// The OS error.
         error: io::Error,
     },
+    /// The file of `--requirepass-file` is unusable.
+    #[error("--requirepass-file {}: {why}", file.display())]
+    PasswordFile {
+        /// Its path.
+        file: PathBuf,
+        /// What is wrong with it.
+        why: String,
+    },
     /// The command's output could not be written.
     #[error("cannot write the output: {0}")]
     Output(io::Error),

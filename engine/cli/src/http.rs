@@ -7,7 +7,6 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
-use piccolo_admin_api::Token;
 use piccolo_tls::host_of;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use ureq::http::Request;
@@ -141,7 +140,7 @@ pub fn exchange_with(
     path: &str,
     timeout: Duration,
 ) -> Result<HttpResponse, CliError> {
-    let authorization = nodes.token().map(Token::authorization_header_value);
+    let authorization = nodes.authorization(method)?;
     exchange_authorized(nodes, authorization.as_deref(), method, path, timeout)
 }
 

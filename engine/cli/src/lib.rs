@@ -27,6 +27,7 @@ mod interrupt;
 pub mod kubernetes;
 pub mod leave;
 pub mod locate;
+mod login;
 pub mod members;
 pub mod moves;
 pub mod nodes;

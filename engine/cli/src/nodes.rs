@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::ffi::OsStr;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use piccolo_tls::rustls::ClientConfig;
 use piccolo_tls::{Credentials, Files, host_of};
 
 use super::error::CliError;
+use super::login::LoginFlags;
 use super::tls::TlsFlags;
 
 /// The default admin address.
@@ -36,6 +37,8 @@ pub struct Nodes {
     #[arg(long = "admin-token", env = "PICCOLO_ADMIN_TOKEN", value_name = "FILE",
           value_parser = TokenFileParser)]
     token: Option<TokenFile>,
+    #[command(flatten)]
+    login: LoginFlags,
     #[command(flatten)]
     tls: TlsFlags,
     /// Also accept a certificate for this name, as when --admin is an IP address or a tunnel
@@ -165,6 +168,20 @@ impl Nodes {
 
     pub(super) fn token(&self) -> Option<&Token> {
         self.token.as_ref().map(|file| &file.token)
+    }
+
+    /// The `Authorization` header of a request. A node takes the password only for changes, and
+    /// only over loopback, so it is sent nowhere else.
+    pub(super) fn authorization(&self, method: &str) -> Result<Option<String>, CliError> {
+        let is_loopback = || {
+            let resolved = self.current_scheme_and_address().1.to_socket_addrs();
+            resolved.is_ok_and(|mut all| all.all(|address| address.ip().is_loopback()))
+        };
+        match self.token() {
+            Some(token) => Ok(Some(token.authorization_header_value())),
+            None if method != "GET" && is_loopback() => self.login.authorization(),
+            None => Ok(None),
+        }
     }
 
     /// The flags that another command in the same shell needs to reach the current node, each

@@ -40,7 +40,7 @@ pub(super) const CLIENT: &[Row] = commands! {
         tips: &[tip::NONDETERMINISTIC];
     "client|kill" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.4.0"
         Session(Client),
-        "Close connections to this node, or by ID to any node",
+        "Close connections of the cluster",
         note: "With all filters of Valkey 9.1.";
     "client|list" -2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.4.0"
         Session(Client),
@@ -59,8 +59,8 @@ pub(super) const CLIENT: &[Row] = commands! {
         note: "Accepted and ignored.";
     "client|pause" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "3.0.0"
         Session(Client),
-        "Suspend commands from this node's clients",
-        note: "At most an hour. Does not pause other nodes' clients, expiry or rebalancing.";
+        "Suspend commands from the cluster's clients",
+        note: "At most an hour. Does not pause expiry or rebalancing.";
     "client|reply" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "3.2.0" Session(Client),
         "Turn replies to commands on or off",
         allows_busy: true;
@@ -201,7 +201,7 @@ pub(super) const CONFIG: &[Row] = commands! {
         note: "Only for [`piccolo redis-server`](../start/redis-server.md#config).";
     "config|set" -4 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "2.0.0"
         Session(Configure),
-        "Change settings of this node until it restarts",
+        "Change settings of the cluster",
         tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
         secrets: crate::secrets::SETTINGS,
         note: "`atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other \
@@ -210,9 +210,9 @@ pub(super) const CONFIG: &[Row] = commands! {
             `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`, \
             [`busy-reply-threshold`](../applications/scripts.md#long-running-scripts), \
             `pipeline-order`, `leader-placement`, `timeout`, `maxclients`, \
-            `client-output-buffer-limit`, `script-memory-max`, `stream-node-max-*`. \
-            `notify-keyspace-events`, `local-reads`, `bf-*` and \
-            [stored settings](../operations/settings.md) change on all nodes. \
+            `client-output-buffer-limit`, `script-memory-max`, `stream-node-max-*`, \
+            `notify-keyspace-events`, `local-reads`, `bf-*`. \
+            [Some uses](../operations/settings.md#config-set) change only one node. \
             `hash-max-listpack-entries` and similar settings are accepted and ignored. \
             `piccolo redis-server` accepts [more](../start/redis-server.md#config).";
 };

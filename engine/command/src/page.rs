@@ -154,6 +154,7 @@ fn scope_note(command: &Command) -> Option<&'static str> {
         Executor::Script(_) => Some("Atomic."),
         Executor::Slot(_) | Executor::Across(_) => Some("Keys must share a slot."),
         Executor::Sweep(_) => Some("Every slot."),
+        _ if command.name == "config|set" => None,
         Executor::Session(SessionCommand::Config | SessionCommand::Configure) => Some("This node."),
         Executor::Session(SessionCommand::Readonly | SessionCommand::Readwrite) => None,
         executor if executor.is_at_client() && command.group == Group::Cluster => {

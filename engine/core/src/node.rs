@@ -26,6 +26,7 @@ mod rebalancing_pace;
 mod reports;
 mod retirement;
 mod roster;
+mod secret;
 mod service;
 mod settings;
 mod shortage;
@@ -46,8 +47,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use piccolo_gossip::{
-    Action as GossipAction, Event, Fatal, Gossip, HeartbeatMessage, HeartbeatReply, Keys, Member,
-    Reject, RemoveError, Roster, State, WorkerName,
+    Action as GossipAction, Event, Fatal, Gossip, HeartbeatMessage, HeartbeatReply, Keyring, Keys,
+    Member, Reject, RemoveError, Roster, State, WorkerName,
 };
 use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::{ClusterId, NodeId};
@@ -194,6 +195,8 @@ pub struct Node {
     settings: Option<NodeSettings>,
     /// `None` if the node compares no cluster name and no passwords.
     credentials: Option<credentials::Credentials>,
+    /// The secrets that the shards accept.
+    shard_keyring: Keyring,
     /// Where the shards find the cluster's locator.
     shared_locator: Arc<OnceLock<Locator>>,
 }
@@ -206,6 +209,7 @@ impl Node {
         let outputs = Outputs::default();
         Self {
             expected_nodes: gossip.expect(),
+            shard_keyring: Keyring::new(gossip.keyring().own.clone()),
             state: NodeState {
                 config,
                 heartbeats: Heartbeats::new(gossip.me().id),
@@ -428,8 +432,8 @@ impl Node {
 
     /// Sets the cluster keys, which authenticate datagrams and links from now on.
     pub fn set_keys(&mut self, keys: Keys) {
-        self.state.gossip.set_keys(Some(keys.clone()));
-        self.outputs.push(NodeAction::Control(Control::Keys(keys)));
+        self.state.gossip.set_keys(Some(keys));
+        self.publish_keyring();
     }
 
     /// Permanently removes a dead member: it cannot come back, and nothing waits for it. Also skips
@@ -453,6 +457,8 @@ impl Node {
 
     /// Drains gossip's actions, and then refreshes the shards' view if it may have changed.
     fn drain_gossip_actions(&mut self, now: Moment) {
+        // Before the shards enter the cluster, and so open their links.
+        self.publish_keyring();
         while let Some(action) = self.state.gossip.next_action() {
             match action {
                 GossipAction::Send { to, datagram } => {

@@ -260,7 +260,7 @@ impl Shard {
                 self.control(Control::Enter { cluster, create: true });
                 self.slots.await_second_voter_in_all_slots(&self.env.context);
             }
-            Control::Keys(keys) => env.peers.handshake.keys = Some(keys),
+            Control::Keys(keyring) => env.peers.set_keyring(&mut env.context, keyring),
             Control::Supported { by, epoch } => slots.on_lease_epoch_changed(env, by, epoch),
             Control::EndClients => {
                 env.context.shutdown_began_at.get_or_insert(env.context.now.moment);

@@ -72,6 +72,15 @@ pub struct SharedUsers {
     files: OnceLock<UserFiles>,
 }
 
+/// Why a login to the admin port allows no change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LoginFault {
+    /// The user is missing or disabled, or has another password.
+    WrongCredentials,
+    /// The user may not run CONFIG SET.
+    NoPermission,
+}
+
 /// The SHA-256 of the default user's passwords on one node.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ComparedPasswords {
@@ -119,6 +128,38 @@ impl SharedUsers {
 
     fn needs_no_password(&self, user: &User) -> bool {
         user.needs_no_password(&lock(&self.node_passwords))
+    }
+
+    /// Whether the password with which the node was started still logs a client in as `default`.
+    pub(crate) fn accepts_startup_password(&self) -> bool {
+        let table = self.current();
+        let Some(user) = table.user(DEFAULT_USER).filter(|it| it.is_enabled()) else {
+            return false;
+        };
+        let of_node = lock(&self.node_passwords);
+        let (accepted, startup) = (user.passwords(&of_node), self.startup_passwords.get());
+        let is_accepted = |digest| accepted.digests().any(|it| it == digest);
+        accepted.accept(None) || startup.is_none_or(|it| it.digests().any(is_accepted))
+    }
+
+    /// Checks a login to the admin port against the latest users that this node knows. An operator
+    /// needs that port most while the node cannot confirm them.
+    ///
+    /// # Errors
+    ///
+    /// The login is wrong, or its user may not run CONFIG SET.
+    pub fn check_administrator(
+        &self,
+        name: &[u8],
+        password: Option<&[u8]>,
+    ) -> Result<(), LoginFault> {
+        let (table, hash) = (self.current(), password.map(Sha256::of));
+        let is_right = |user: &&Arc<User>| {
+            user.is_enabled() && user.passwords(&lock(&self.node_passwords)).accept(hash)
+        };
+        let user = table.user(name).filter(is_right).ok_or(LoginFault::WrongCredentials)?;
+        let config = piccolo_command::find(b"config").expect("CONFIG is a command");
+        user.check_command(config, b"set").or(Err(LoginFault::NoPermission))
     }
 
     /// Whether the node has a password, or the cluster has users.

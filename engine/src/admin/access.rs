@@ -19,6 +19,9 @@ use super::reply::{Reply, problem};
 /// Prometheus behind a proxy that forwards the original host name.
 const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/servez", "/metrics"];
 
+/// The paths that the token for monitoring reads.
+const MONITORING_PATHS: [&str; 2] = ["/metrics", "/v1/cluster/prometheus-sd"];
+
 /// Headers that identify a browser. A page can change some, but cannot omit `Accept-Language`.
 const BROWSER_HEADERS: [HeaderName; 4] = [ACCEPT_LANGUAGE, ORIGIN, REFERER, SEC_FETCH_SITE_HEADER];
 const SEC_FETCH_SITE_HEADER: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -42,6 +45,8 @@ pub(super) struct TokenRequired;
 pub(crate) struct Access {
     /// The bearer token that every client must send, even over loopback.
     pub(crate) token: Option<Token>,
+    /// A second token, which any client may send for [`MONITORING_PATHS`].
+    pub(crate) monitoring_token: Option<Token>,
     /// Whether the probes and `/metrics` are served to any client without a token.
     pub(crate) open_probes: bool,
 }
@@ -58,12 +63,18 @@ impl Access {
         if let Some(refusal) = refuse_missing_host(request) {
             return Some(refusal);
         }
+        let is_monitor = self.monitoring_token.as_ref().is_some_and(|it| carries(request, it));
         match &self.token {
+            _ if is_monitor && MONITORING_PATHS.contains(&path) => None,
             _ if self.open_probes && PROBE_PATHS.contains(&path) => None,
             // It only confirms what the client knows, and `piccolo recover` sends it no token.
             _ if path == IDENTITY_PATH => None,
             // The page holds no data, and must load in order to prompt for the token.
             Some(_) if path == "/" => None,
+            _ if is_monitor => {
+                let detail = format!("this token reads only {}", MONITORING_PATHS.join(" and "));
+                Some(problem(StatusCode::FORBIDDEN, &detail))
+            }
             // Any `Host` is fine: a DNS rebinding page does not have the token.
             Some(token) => refuse_without_valid_token(request, token),
             None if from.to_canonical().is_loopback() => refuse_unknown_host(request, members),
@@ -76,13 +87,14 @@ impl Access {
     }
 }
 
+fn carries<B>(request: &Request<B>, token: &Token) -> bool {
+    let given = request.headers().get(AUTHORIZATION).map_or(&b""[..], HeaderValue::as_bytes);
+    token.accepted().any(|it| bearer::header_carries_token(given, it))
+}
+
 fn refuse_without_valid_token<B>(request: &Request<B>, token: &Token) -> Option<Reply> {
-    let detail = match request.headers().get(AUTHORIZATION).map(HeaderValue::to_str) {
-        Some(Ok(given))
-            if token.accepted().any(|it| bearer::header_carries_token(given.as_bytes(), it)) =>
-        {
-            return None;
-        }
+    let detail = match request.headers().get(AUTHORIZATION) {
+        Some(_) if carries(request, token) => return None,
         Some(_) => "wrong token: send the token that the node last read from --admin-token",
         None => "a token is needed: give --admin-token FILE, or `Authorization: Bearer TOKEN`",
     };
@@ -167,7 +179,7 @@ mod tests {
     #[test]
     fn the_token_is_required_from_every_client() {
         let token = Token::parse(b"0123456789abcdef").ok();
-        let mut access = Access { token, open_probes: false };
+        let mut access = Access { token, ..Access::default() };
         for from in ["127.0.0.1", ELSEWHERE] {
             assert_eq!(statuses(&access, from, "bearer  0123456789abcdef"), [200; 3]);
             for wrong in ["", "Bearer 0123", "Bearer 0123456789abcdeF", "Basic 0123456789abcdef"] {
@@ -179,10 +191,18 @@ mod tests {
     }
 
     #[test]
+    fn the_token_for_monitoring_reads_only_metrics() {
+        let monitoring_token = Token::parse(b"0123456789abcdef").ok();
+        let token = Token::parse(b"fedcba9876543210").ok();
+        let access = Access { token, monitoring_token, open_probes: false };
+        assert_eq!(statuses(&access, ELSEWHERE, "Bearer 0123456789abcdef"), [200, 200, 403]);
+    }
+
+    #[test]
     fn both_tokens_of_a_file_are_accepted_and_the_first_is_sent() {
         let token = Token::parse(b"0123456789abcdef \r\nfedcba9876543210\r\n").unwrap();
         assert_eq!(token.authorization_header_value(), "Bearer 0123456789abcdef");
-        let access = Access { token: Some(token), open_probes: false };
+        let access = Access { token: Some(token), ..Access::default() };
         for given in ["Bearer 0123456789abcdef", "Bearer fedcba9876543210"] {
             assert_eq!(statuses(&access, ELSEWHERE, given), [200; 3]);
         }
@@ -190,7 +210,7 @@ mod tests {
 
     #[test]
     fn without_a_token_other_machines_get_the_probes_at_most() {
-        let access = Access { token: None, open_probes: true };
+        let access = Access { open_probes: true, ..Access::default() };
         assert_eq!(statuses(&access, ELSEWHERE, ""), [403, 200, 403]);
         assert_eq!(statuses(&access, "::ffff:127.0.0.1", ""), [200; 3]);
         assert_eq!(statuses(&Access::default(), ELSEWHERE, ""), [403; 3]);

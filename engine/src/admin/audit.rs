@@ -7,6 +7,7 @@ use hyper::{Request, StatusCode};
 use piccolo_program::audit::{record, record_refusal};
 
 use super::access::Access;
+use super::login;
 use super::routes::Change;
 
 /// Records a request that got the reply `status`, unless it was an allowed read.
@@ -16,15 +17,17 @@ pub(super) fn record_request<B>(
     access: &Access,
     status: StatusCode,
 ) {
-    let user: &[u8] = if access.token.is_some() { b"admin-token" } else { b"" };
+    let named = login::credentials(request).map(|(user, _)| user).unwrap_or_default();
+    let user: &[u8] = if access.token.is_some() { b"admin-token" } else { &named };
     let path = request.uri().path();
     // Without the query, which may hold a key or a misplaced token.
     let refused = |why: &str| format!("{why}: {} {path}", request.method()).into_bytes();
     match (status, Change::at(path)) {
         (StatusCode::UNAUTHORIZED, _) => {
-            let has_token = request.headers().contains_key(AUTHORIZATION);
-            let why = if has_token { "wrong token" } else { "no token" };
-            record_refusal("admin-auth-failed", b"", from, &refused(why));
+            let has_secret = request.headers().contains_key(AUTHORIZATION);
+            let secret = if access.token.is_some() { "token" } else { "password" };
+            let why = format!("{} {secret}", if has_secret { "wrong" } else { "no" });
+            record_refusal("admin-auth-failed", b"", from, &refused(&why));
         }
         (StatusCode::ACCEPTED, Some(change)) => {
             record(change.event, user, from, &change.arguments(request.uri().query()));

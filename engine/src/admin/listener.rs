@@ -26,10 +26,11 @@ use super::leave_relay::{self, NamedLeave};
 use super::metrics::Metrics;
 use super::reply::{Reply, encode_problem};
 use super::requests::Requests;
+use super::routes::Change;
 use super::timeouts::{IdleTimeoutStream, Limits, RequestState};
 use super::tls::{AdminTls, OverTls, Protection};
 use super::view::View;
-use super::{audit, routes};
+use super::{audit, login, routes};
 use crate::tls::NodeTls;
 
 /// Maximum size of a request head. It fits a key of 10 KiB with every byte percent-encoded.
@@ -165,12 +166,18 @@ impl AdminServerState {
         if let Some(refusal) = refusal.or_else(|| routes::refusal(request)) {
             return refusal;
         }
+        let token = self.access.borrow().token.clone();
+        if token.is_none()
+            && Change::at(request.uri().path()).is_some()
+            && let Some(refusal) = self.metrics.users().and_then(|it| login::refusal(request, it))
+        {
+            return refusal;
+        }
         let (view, requests) = (&*self.view, &*self.requests);
         let Some(action) = leave_relay::action_of(request) else {
             return routes::answer(request, view, requests, &self.metrics);
         };
-        let (query, token) = (request.uri().query(), self.access.borrow().token.clone());
-        NamedLeave { action, query, view, requests, token }.answer().await
+        NamedLeave { action, query: request.uri().query(), view, requests, token }.answer().await
     }
 
     /// Answers the HTTP requests of one connection until it closes, times out or the server stops.

@@ -21,7 +21,7 @@ use piccolo_admin_api::activity::ClusterActivity;
 use piccolo_core::shard::SharedCounters;
 use piccolo_core::stats::activity;
 use piccolo_core::stats::slowlog::{PUBLISHED_ENTRIES_MAX, SlowEntry};
-use piccolo_core::users::SharedSettings;
+use piccolo_core::users::{SharedSettings, SharedUsers};
 use piccolo_http::gzip;
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
 
@@ -79,7 +79,11 @@ impl Metrics {
     }
 
     pub(super) fn stored_settings(&self) -> Option<&SharedSettings> {
-        Some(&self.shard_counters.first()?.users().settings)
+        Some(&self.users()?.settings)
+    }
+
+    pub(super) fn users(&self) -> Option<&SharedUsers> {
+        Some(self.shard_counters.first()?.users())
     }
 
     /// The settings that would speed up the cluster's current load.

@@ -65,6 +65,7 @@ struct StatusAndEvents {
 pub(crate) struct Diagnostics {
     pub(crate) refused_nodes: Vec<RefusedNode>,
     pub(crate) security_warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     pub(crate) shortage: Shortage,
     pub(crate) wrong_clocks: Vec<WrongClock>,
     pub(crate) differences: Vec<Difference>,
@@ -122,6 +123,7 @@ impl Diagnostics {
             shared_slot: self.shared_slot,
             refused_nodes: self.refused_nodes,
             security_warnings: self.security_warnings,
+            warnings: self.warnings,
             wrong_clocks: self.wrong_clocks,
             differences: self.differences,
             versions: self.versions,

@@ -30,7 +30,7 @@ pub(crate) fn parse_arguments(mut words: Vec<OsString>) -> Result<ArgMatches, cl
     let leavers = given.try_get_many::<String>("nodes").ok().flatten();
     let leavers: Vec<&String> = leavers.into_iter().flatten().collect();
     for word in &mut words {
-        if settings.tls_cert.is_some()
+        if settings.has_certificate()
             && let Some(address) =
                 leavers.iter().find(|it| word.to_string_lossy().trim() == it.as_str())
             && !address.contains("://")
@@ -62,7 +62,7 @@ pub(super) fn add_flag(command: Command) -> Command {
         .value_name("FILE")
         .value_parser(value_parser!(PathBuf))
         .global(admin.is_global_set())
-        .help("Take the admin address, the token and the TLS files from a node's TOML file");
+        .help("Take the admin address, the secrets and the TLS files from a node's TOML file");
     command.arg(flag)
 }
 
@@ -85,18 +85,21 @@ fn find_flag<'a>(
 /// The flags that reach a node with these settings, except those that are given already.
 fn connection_flags(settings: &GivenSettings, is_given: impl Fn(&str) -> bool) -> Vec<OsString> {
     let text = |path: &PathBuf| path.display().to_string();
-    let scheme = if settings.tls_cert.is_some() { "https://" } else { "" };
+    let scheme = if settings.has_certificate() { "https://" } else { "" };
     let has_token = settings.admin_token.is_some() || is_given("admin-token");
     // The node's private key is read only if needed, since few users may read it.
     let needs_certificate =
         settings.tls_auth_clients == Some(AuthClients::Yes) && !is_given("tls-cert");
     let address = admin_address(settings, has_token);
     let is_tls_to_own_ip =
-        settings.tls_cert.is_some() && matches!(address, Address::Known(_)) && !is_given("admin");
+        settings.has_certificate() && matches!(address, Address::Known(_)) && !is_given("admin");
+    let needs_password = !has_token && !is_given("requirepass") && !is_given("requirepass-file");
     let flags = [
         ("admin", Some(format!("{scheme}{address}"))),
         ("tls-server-name", host_name(settings).filter(|_| is_tls_to_own_ip)),
         ("admin-token", settings.admin_token.as_ref().map(text)),
+        ("requirepass", settings.requirepass.clone().filter(|_| needs_password)),
+        ("requirepass-file", settings.password_file.as_ref().filter(|_| needs_password).map(text)),
         ("tls-ca", settings.tls_ca.as_ref().map(text)),
         ("tls-cert", settings.tls_cert.as_ref().filter(|_| needs_certificate).map(text)),
         ("tls-key", settings.tls_key.as_ref().filter(|_| needs_certificate).map(text)),
@@ -112,7 +115,8 @@ fn host_name(settings: &GivenSettings) -> Option<String> {
     else {
         return None;
     };
-    piccolo_tls::server_name(name).is_ok().then(|| name.clone())
+    let is_auto = settings.host.as_ref().is_some_and(|it| it.is_auto() && it.to_string() == *name);
+    (!is_auto && piccolo_tls::server_name(name).is_ok()).then(|| name.clone())
 }
 
 /// Prefers `host`, which a certificate names. Without a token, a node serves only loopback.
@@ -127,7 +131,7 @@ fn admin_address(settings: &GivenSettings, has_token: bool) -> Address {
         }
         Some(address) => return address.clone(),
     };
-    let at_host = settings.host.as_ref().map(|host| host.with_port(port));
+    let at_host = settings.host.as_ref().filter(|it| !it.is_auto()).map(|it| it.with_port(port));
     at_host
         .filter(|at| has_token || !at.is_non_loopback())
         .unwrap_or_else(|| Host::Ip(loopback).with_port(port))

@@ -12,7 +12,9 @@ use piccolo_program::exit::{USAGE, fail, one_line, print_stderr};
 use piccolo_program::{logger, process_list, variables};
 
 use super::redis_server::{self, hints};
-use super::{CommandLine, backup, cluster_backup, dev, help_of, parse_arguments};
+use super::{
+    CommandLine, backup, certificate, cluster_backup, dev, help_of, init, parse_arguments,
+};
 use crate::config::ServeConfig;
 use crate::config::flags::ServeArguments;
 use crate::io;
@@ -55,6 +57,8 @@ fn dispatch(out: &mut Stdout) -> Result<ExitCode, Failure> {
     match CommandLine::from_arg_matches(&matches)? {
         CommandLine::Serve(arguments) => return serve(*arguments, out),
         CommandLine::RedisServer { arguments } => return Ok(redis_server::run(&arguments)),
+        CommandLine::Init(flags) => init::run(&flags, out)?,
+        CommandLine::Certificate(flags) => certificate::run(flags, out)?,
         CommandLine::Dev(flags) => return run_dev_cluster(flags, out),
         CommandLine::Call(arguments) => return Ok(piccolo_cli::call::run(arguments)),
         CommandLine::Status(flags) => {

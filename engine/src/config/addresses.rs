@@ -34,6 +34,7 @@ impl Addresses {
         lookup: &HostResolver<'_>,
     ) -> Result<Self, ConfigError> {
         let host = match &settings.host {
+            Some(host) if host.is_auto() => lookup.own_address()?,
             Some(host) => lookup.resolve_listen_address("host", &host.with_port(PEER_PORT))?.ip(),
             None => LOOPBACK,
         };
@@ -127,6 +128,10 @@ pub(crate) struct AdvertisedHosts {
 }
 
 impl AdvertisedHosts {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.client.iter().chain(&self.cluster_client)
+    }
+
     /// `cluster_client` is the listen address that follows from `settings`.
     pub(super) fn of(settings: &GivenSettings, cluster_client: SocketAddr) -> Self {
         let name = |address: Option<&Address>| match address? {
@@ -181,10 +186,10 @@ impl ServeConfig {
 
 /// The default of `--name`. A non-default port is included, since nodes may share a machine.
 pub(super) fn default_name(host: Option<&Host>, peer: SocketAddr) -> String {
-    match host {
-        Some(Host::Name(name)) if peer.port() == PEER_PORT => name.clone(),
-        Some(Host::Name(name)) => format!("{name}:{}", peer.port()),
-        _ => peer.to_string(),
+    match host.and_then(Host::own_name) {
+        Some(name) if peer.port() == PEER_PORT => name,
+        Some(name) => format!("{name}:{}", peer.port()),
+        None => peer.to_string(),
     }
 }
 
@@ -233,9 +238,11 @@ pub(super) fn missing_flags(settings: &GivenSettings) -> Vec<ConfigError> {
     missing_flags
 }
 
-/// Whether `--admin-token` or `--admin-open-probes` allows a non-loopback admin port.
+/// Whether a token or `--admin-open-probes` allows a non-loopback admin port.
 fn has_admin_access_setting(settings: &GivenSettings) -> bool {
-    settings.admin_token.is_some() || settings.admin_open_probes == Some(true)
+    settings.admin_token.is_some()
+        || settings.monitoring_token.is_some()
+        || settings.admin_open_probes == Some(true)
 }
 
 /// The address at which `listener` is reachable: a wildcard IP is replaced by `host`.

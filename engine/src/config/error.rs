@@ -109,6 +109,15 @@ pub(crate) enum ConfigError {
     /// Both `--create` and `--join` were given.
     #[error("--create and --join are mutually exclusive: remove one")]
     TwoStarts,
+    /// Both `--tls-cert` and `--tls-ca-key` were given.
+    #[error("--tls-cert and --tls-ca-key are mutually exclusive: remove one")]
+    TwoCertificates,
+    /// `--bootstrap` without `--join`, or with `--expect`.
+    #[error("--bootstrap requires --join, and replaces --expect")]
+    BootstrapWithoutJoin,
+    /// `--host auto` on a machine without a suitable route.
+    #[error("--host auto: no route leads to --join: set up the network, or name this machine")]
+    NoRoute,
     /// `--standalone` with a flag that only the member of a cluster can use.
     #[error("--standalone and --{0} are mutually exclusive: remove one")]
     NotForStandalone(&'static str),
@@ -205,7 +214,7 @@ pub(crate) enum ConfigError {
     /// reaches it could join, and then read and write every key.
     #[error(
         "--peer {address} is open to other machines, any of which could join: set --cluster-key \
-         FILE on every node, set --requirepass if the network is private, or listen on 127.0.0.1"
+         FILE or --requirepass on every node, or listen on 127.0.0.1"
     )]
     OpenPeer {
         /// As given.
@@ -293,7 +302,10 @@ impl ConfigError {
     pub(super) fn is_transient(&self) -> bool {
         matches!(
             self,
-            Self::UnknownName { .. } | Self::OtherMachine { .. } | Self::OnlyLoopback { .. }
+            Self::UnknownName { .. }
+                | Self::OtherMachine { .. }
+                | Self::OnlyLoopback { .. }
+                | Self::NoRoute
         )
     }
 }

@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn booleans_are_refused_for_keys_that_take_a_value() {
         for key in setting_names::<GivenSettings>().iter().filter(|key| {
-            !["create", "standalone", "cache", "admin-open-probes", "aclfile-watch"]
+            !["create", "bootstrap", "standalone", "cache", "admin-open-probes", "aclfile-watch"]
                 .contains(&key.as_str())
         }) {
             for value in ["true", "false"] {

@@ -88,6 +88,7 @@ impl GivenSettings {
                 .map(|source| Self::from_source(matches, source));
         line.over(environment).over(Self {
             create: None,
+            bootstrap: None,
             standalone: None,
             cache: None,
             ..defaults

@@ -25,6 +25,23 @@ pub(crate) enum Address {
 }
 
 impl Host {
+    /// Whether it stands for the address from which this machine reaches the other nodes.
+    pub(crate) fn is_auto(&self) -> bool {
+        matches!(self, Self::Name(name) if name == "auto")
+    }
+
+    /// The name of the machine, if it is known. For `auto`, that is the system's host name.
+    pub(super) fn own_name(&self) -> Option<String> {
+        match self {
+            _ if self.is_auto() => {
+                let name = rustix::system::uname().nodename().to_string_lossy().to_lowercase();
+                (is_host_name(&name) && !name.starts_with("localhost")).then_some(name)
+            }
+            Self::Name(name) => Some(name.clone()),
+            Self::Ip(_) => None,
+        }
+    }
+
     pub(crate) fn with_port(&self, port: u16) -> Address {
         match self {
             Self::Ip(ip) => Address::Known(SocketAddr::new(*ip, port)),

@@ -128,8 +128,9 @@ impl ServeConfig {
                 ips.push(ip);
             }
         }
-        let GivenSettings { tls_cert, unix_socket, unix_socket_mode, .. } = &self.given;
-        let tls_port = self.first_port(|port| tls_cert.is_some() && !port.is_exempt_from_tls);
+        let GivenSettings { unix_socket, unix_socket_mode, .. } = &self.given;
+        let tls_port =
+            self.first_port(|port| self.given.has_certificate() && !port.is_exempt_from_tls);
         [
             ("bind", ips.join(" ")),
             ("port", self.clear_text_port().to_string()),

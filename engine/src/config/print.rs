@@ -34,7 +34,7 @@ impl ServeConfig {
         };
         let (create, join, expect) = match it.start {
             Start::Create => (Some(true), None, None),
-            Start::Join { seeds, expect } => (None, Some(seeds), expect),
+            Start::Join { seeds, expect } => (None, Some(seeds), expect.and(self.given.expect)),
         };
         let has_step_limit = self.given.move_steps_per_second.is_some()
             || it.moves.steps_per_second != MigrationBudget::STEPS_PER_SECOND;

@@ -106,6 +106,15 @@ impl HostResolver<'_> {
         Ok(SocketAddr::new(ip, port))
     }
 
+    /// The address of `--host auto`: the source address of the route to a seed. A DNS name may list
+    /// only running nodes, so without any the default route counts.
+    pub(super) fn own_address(&self) -> Result<IpAddr, ConfigError> {
+        let seeds = self.seeds.iter().filter_map(|seed| self.best_address(seed));
+        let seed = seeds.filter(|ip| *ip != DEBIAN_HOSTNAME_IP).min_by_key(IpAddr::is_loopback);
+        let target = seed.or_else(|| self.network.gateway());
+        target.and_then(|ip| self.network.source_ip_for(ip)).ok_or(ConfigError::NoRoute)
+    }
+
     /// Whether a seed may be this machine, which others reach at `advertised`. A name and an IP
     /// address always count as a possible match: a container's name resolves only after a while.
     pub(super) fn may_be_in_seed_list(&self, host: &Host, advertised: IpAddr) -> bool {
@@ -216,6 +225,19 @@ mod tests {
             ("a=127.0.1.1 b=127.0.1.1 gateway=10.9.9.2", "10.9.9.1"),
         ] {
             assert_eq!(own(hosts).unwrap(), found, "{hosts}");
+        }
+    }
+
+    #[test]
+    fn an_automatic_address_is_on_the_route_to_the_seeds() {
+        for (hosts, found) in [
+            ("a=127.0.1.1 b=10.0.0.2 gateway=10.9.9.2", Some("10.0.0.1")),
+            ("a=127.0.1.1 gateway=10.9.9.2", Some("10.9.9.1")),
+            ("", None),
+        ] {
+            let seeds = &["a:1".into(), "b:1".into()];
+            let own = HostResolver { network: &Hosts(hosts), seeds }.own_address();
+            assert_eq!(own.ok().map(|ip| ip.to_string()).as_deref(), found, "{hosts}");
         }
     }
 

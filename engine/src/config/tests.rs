@@ -329,7 +329,8 @@ fn a_printed_configuration_has_every_key_but_no_password() {
     let text = printed("--create --requirepass hush --data-dir d --host 10.0.0.1");
     assert!(!text.contains("hush") && text.contains("# requirepass is set"), "{text}");
     let local = "--standalone --cache --listen none --unixsocket s --unixsocketperm 7 \
-                 --protected-mode no --cluster-name n";
+                 --protected-mode no --cluster-name n --bootstrap --monitoring-token m \
+                 --tls-ca-key k --tls-name n --tls-lifetime 10";
     let both = text
         + &flags(local).given.to_toml()
         + &printed("--join a:1 --expect 1 --cluster-key k --admin-token t --members-dir m");
@@ -427,6 +428,10 @@ fn parse_errors_give_a_valid_example() {
         "data-dir",
         "members-dir",
         "create",
+        "bootstrap",
+        "monitoring-token",
+        "tls-ca-key",
+        "tls-name",
         "standalone",
         "cache",
         "unixsocket",

@@ -12,7 +12,7 @@ use piccolo_wal::DiskSettings;
 use super::addresses::{self, Addresses, AdvertisedHosts};
 use super::error::ConfigError;
 use super::resolve::{HostResolver, SystemNetwork};
-use super::{GivenSettings, Pin, ServeConfig, Start, standalone};
+use super::{GivenSettings, Host, Pin, ServeConfig, Start, standalone};
 
 impl GivenSettings {
     /// The values for the fields that the table declares in a shard.
@@ -61,7 +61,13 @@ impl ServeConfig {
         let default_slots = MigrationBudget::SLOTS_PER_SHARD * u32::from(shards.get());
         let lookup = HostResolver { network: &SystemNetwork, seeds: start.seeds() };
         let addresses = Addresses::resolve(&settings, &lookup)?;
-        let is_seed = |host| lookup.may_be_in_seed_list(host, addresses.advertise_peer.ip());
+        let is_seed = |host: &Host| {
+            let own = addresses.advertise_peer.ip();
+            lookup.may_be_in_seed_list(
+                &if host.is_auto() { Host::Ip(own) } else { host.clone() },
+                own,
+            )
+        };
         let default_name = || {
             if given.is_standalone() {
                 standalone::NAME.to_owned()
@@ -71,7 +77,8 @@ impl ServeConfig {
         };
         Ok(Self {
             given: given.clone(),
-            is_founder: settings.expect.is_some() && settings.host.as_ref().is_none_or(is_seed),
+            is_founder: settings.bootstrap == Some(true)
+                || settings.expect.is_some() && settings.host.as_ref().is_none_or(is_seed),
             start,
             name: check_printable("name", settings.name.unwrap_or_else(default_name))?,
             host: settings.host,
@@ -150,6 +157,10 @@ fn validate_disk_settings(settings: &GivenSettings) -> Result<Option<DiskSetting
 /// Requires exactly one of `--create`, `--join` and `--standalone`. `--expect` must be more than
 /// half of the seeds, and at most all of them.
 fn validate_start_flags(flags: &GivenSettings) -> Result<Start, ConfigError> {
+    let is_bootstrap = flags.bootstrap == Some(true);
+    if is_bootstrap && (flags.join.is_none() || flags.expect.is_some()) {
+        return Err(ConfigError::BootstrapWithoutJoin);
+    }
     if flags.is_standalone() {
         return flags.check_standalone().map(|()| Start::Create);
     }
@@ -170,7 +181,7 @@ fn validate_start_flags(flags: &GivenSettings) -> Result<Start, ConfigError> {
                 Some(expect) if expect > seeds.len() => {
                     Err(ConfigError::ExpectTooMany { expect, seeds: seeds.len() })
                 }
-                _ => Ok(Start::Join { seeds, expect }),
+                _ => Ok(Start::Join { seeds, expect: expect.or(is_bootstrap.then_some(1)) }),
             }
         }
     }

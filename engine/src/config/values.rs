@@ -97,7 +97,7 @@ pub(super) fn sentinel_name(text: &str) -> Result<String, &'static str> {
         .ok_or("write 1 to 64 printable ASCII characters without spaces, such as mymaster")
 }
 
-pub(super) fn cluster_name(text: &str) -> Result<String, &'static str> {
+pub(crate) fn cluster_name(text: &str) -> Result<String, &'static str> {
     piccolo_gossip::check_name(text)
         .map(|()| text.to_owned())
         .or(Err("write 1 to 64 printable ASCII characters without spaces, such as production"))

@@ -126,7 +126,7 @@ fn read(clock: ClockId) -> Duration {
 }
 
 /// 128 unpredictable bits from the OS; never zero. Panics if the OS has none.
-pub(super) fn random_u128() -> u128 {
+pub(crate) fn random_u128() -> u128 {
     let mut bytes = [0; 16];
     if let Err(error) = SysRng.try_fill_bytes(&mut bytes) {
         panic!("cannot get random numbers from the OS: {error}");

@@ -1,4 +1,5 @@
-//! The keys of `--cluster-key`: read at startup, and again on SIGHUP.
+//! The keys of `--cluster-key`, which are read at startup and again on SIGHUP, or else those of the
+//! passwords.
 
 mod auth_warnings;
 
@@ -12,6 +13,7 @@ use piccolo_gossip::{KeyFault, Keys, Reject};
 use piccolo_schema::time::Moment;
 
 use super::error::NodeError;
+use crate::config::ServeConfig;
 use auth_warnings::{AuthWarnings, LocalKeyAndClusterState};
 
 /// Maximum file size: enough for two keys and some comments.
@@ -25,20 +27,28 @@ const GENERATE_KEY_ADVICE: &str = "make one with `(umask 077; openssl rand -hex 
 #[derive(Debug)]
 pub(super) struct ClusterKeys {
     file: Option<PathBuf>,
-    /// One fingerprint for each key in effect, the signing key first.
+    has_keys: bool,
+    /// One fingerprint for each key of the file, the signing key first. That of a password would
+    /// allow guessing.
     fingerprints: Vec<String>,
     warnings: AuthWarnings,
 }
 
 impl ClusterKeys {
-    /// Reads `file`, if there is one, and also returns its keys.
-    pub(super) fn load(file: Option<PathBuf>) -> Result<(Self, Option<Keys>), NodeError> {
+    /// Also returns the keys.
+    pub(super) fn load(config: &ServeConfig) -> Result<(Self, Option<Keys>), NodeError> {
+        let file = config.cluster_key.clone();
         let keys = file.as_deref().map(read_key_file).transpose()?;
         if let (Some(keys), Some(file)) = (&keys, &file) {
             tracing::info!("--cluster-key {}: {}", file.display(), describe_key_fingerprints(keys));
         }
         let fingerprints = keys.as_ref().map(Keys::fingerprints).unwrap_or_default();
-        Ok((Self { file, fingerprints, warnings: AuthWarnings::default() }, keys))
+        let keys = keys.or_else(|| {
+            let password = config.requirepass.as_deref().filter(|_| !config.is_standalone())?;
+            Some(Keys::from_passwords(password, config.given.alternate_password.as_deref()))
+        });
+        let (has_keys, warnings) = (keys.is_some(), AuthWarnings::default());
+        Ok((Self { file, has_keys, fingerprints, warnings }, keys))
     }
 
     /// Reads the file again, updates the fingerprints, and logs the outcome. Returns the keys for
@@ -75,7 +85,7 @@ impl ClusterKeys {
         in_cluster: bool,
     ) {
         tracing::debug!("dropped a datagram from {from}: {reject}");
-        let own_state = LocalKeyAndClusterState { has_key: self.file.is_some(), in_cluster };
+        let own_state = LocalKeyAndClusterState { has_key: self.has_keys, in_cluster };
         if let Some(text) = self.warnings.warning_for(now, from, reject, own_state) {
             tracing::warn!("{text}");
         }

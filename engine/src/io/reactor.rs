@@ -440,6 +440,7 @@ impl Reactor {
             }
         }
         self.acceptor.retry_failed_listeners();
+        self.node.set_certificate_lacks_name(self.tls.current().is_some_and(|it| it.lacks_name));
         self.status_publisher.view.mark_stale();
     }
 

@@ -113,7 +113,7 @@ impl ShardFactory<'_> {
             wall_clock: Some(clock::wall_time),
             secure_random: Some(clock::random_u128),
             allows_migrate: true,
-            has_busy_responder: config.is_standalone(),
+            is_standalone: config.is_standalone(),
             ..defaults
         }
     }
@@ -175,7 +175,7 @@ impl ShardFactory<'_> {
             wal_loader.segment_bytes = limits.fold(wal_loader.segment_bytes, u64::min);
         }
         let first = self.shard_config(directory.as_ref(), container_bytes, container);
-        if first.has_busy_responder {
+        if first.is_standalone {
             for counters in shard_counters.iter() {
                 counters.scripts.progress_hook.get_or_init(|| long_script::on_progress);
             }

@@ -4,6 +4,7 @@
 //! backup needs no help from the node. It has the WAL as of the moment its segments were opened,
 //! and possibly the blocks that have since overwritten the preallocated zeros.
 
+use piccolo_gossip::Secret;
 use piccolo_schema::features::STORES_VOTES;
 use piccolo_schema::ids::NodeId;
 
@@ -103,6 +104,10 @@ impl Backup {
         self.node.votes = StoredVotes::None;
         // The other members may be restored from copies too.
         self.node.roster.members.iter_mut().for_each(|member| member.features &= !STORES_VOTES);
+        // Whoever reads the backup must not be able to join the running cluster.
+        if let Some(secret @ Secret::Password(_)) = &mut self.node.roster.secret {
+            *secret = Secret::Unstored;
+        }
         self.node.write(target)?;
         Ok(copied)
     }

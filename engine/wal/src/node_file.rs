@@ -7,7 +7,7 @@
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 
-use piccolo_gossip::{Roster, RosterEntry, RosterStatus, check_name};
+use piccolo_gossip::{Keys, Roster, RosterEntry, RosterStatus, Secret, check_name};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::locator::Locator;
 
@@ -33,6 +33,13 @@ pub enum StoredVotes {
     AfterCrash,
 }
 
+/// What follows the frame, where the releases before each part neither read nor write it. Each part
+/// ends with a checksum of all bytes before it, so their next write voids it.
+struct Trailer {
+    last_instance: Option<NodeId>,
+    secret: Option<Secret>,
+}
+
 /// The contents of the `node` file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeFile {
@@ -53,8 +60,7 @@ pub struct NodeFile {
     pub(super) rewrite_first_segment: u64,
     /// All blocks up to this number are durable: a WAL that ends earlier has been truncated.
     pub(super) last_durable_block: u64,
-    /// The last process that started on the directory; [`NodeId::NONE`] in a backup. It follows
-    /// the frame, where release 0.2.0 neither reads nor writes it.
+    /// The last process that started on the directory; [`NodeId::NONE`] in a backup.
     pub(super) last_instance: Option<NodeId>,
     pub(super) votes: StoredVotes,
     /// The copy that is written first: while it may be broken, the other one must stay whole.
@@ -96,12 +102,20 @@ impl NodeFile {
                 bytes => bytes?,
             };
             match content(&bytes) {
-                Some((format @ 1..=FORMAT, fields, last_instance)) => {
-                    let node = Self::parse(format, fields, 1 - copy).ok_or(DiskError::NodeFile)?;
-                    // A torn write can leave the frame whole, and the id behind it damaged.
-                    let last_instance = last_instance
-                        .or_else(|| content(&read_copy(directory, FILE_NAMES[1 - copy]).ok()?)?.2);
-                    return Ok(Some(Self { last_instance, ..node }));
+                Some((format @ 1..=FORMAT, fields, mut trailer)) => {
+                    let mut node =
+                        Self::parse(format, fields, 1 - copy).ok_or(DiskError::NodeFile)?;
+                    // A torn write can leave the frame whole, and the trailer behind it damaged.
+                    if (trailer.last_instance.is_none() || trailer.secret.is_none())
+                        && let Ok(other) = read_copy(directory, FILE_NAMES[1 - copy])
+                        && let Some((.., other)) = content(&other)
+                    {
+                        trailer.last_instance = trailer.last_instance.or(other.last_instance);
+                        trailer.secret = trailer.secret.or(other.secret);
+                    }
+                    (node.last_instance, node.roster.secret) =
+                        (trailer.last_instance, trailer.secret);
+                    return Ok(Some(node));
                 }
                 Some((format, ..)) => return Err(DiskError::Newer(format)),
                 None => {}
@@ -112,7 +126,7 @@ impl NodeFile {
         if is_used || has_unreadable { Err(DiskError::NodeFile) } else { Ok(None) }
     }
 
-    /// Decodes the fields inside the frame, which lack `last_instance`; `None` if malformed.
+    /// Decodes the fields inside the frame, which lack the trailer; `None` if malformed.
     fn parse(format: u16, mut fields: FieldReader<'_>, first_copy_to_write: usize) -> Option<Self> {
         let cluster = ClusterId(fields.u128()?);
         let votes = [StoredVotes::None, StoredVotes::Complete, StoredVotes::AfterCrash];
@@ -131,7 +145,7 @@ impl NodeFile {
                 LOCATOR_FORMAT.. => Locator::decode(fields.length_prefixed()?)?,
                 _ => Locator::default(),
             },
-            roster: Roster { cluster, members: read_members(fields)? },
+            roster: Roster { cluster, members: read_members(fields)?, secret: None },
             last_instance: None,
             first_copy_to_write,
             has_durable_name: [false; 2],
@@ -189,6 +203,8 @@ impl NodeFile {
         if let Some(last_instance) = self.last_instance {
             bytes.extend(last_instance.0.to_le_bytes());
             bytes.extend(checksum(&bytes, 0).to_le_bytes());
+            bytes.extend(encode_secret(self.roster.secret.as_ref()));
+            bytes.extend(checksum(&bytes, 0).to_le_bytes());
         }
         for _ in FILE_NAMES {
             let copy = self.first_copy_to_write;
@@ -226,8 +242,8 @@ pub(super) fn frame_with_checksum(format: u16, content: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Checks and unwraps a `node` file: its format, its fields, and the last instance's id, if any.
-fn content(bytes: &[u8]) -> Option<(u16, FieldReader<'_>, Option<NodeId>)> {
+/// Checks and unwraps a `node` file: its format, its fields, and its trailer.
+fn content(bytes: &[u8]) -> Option<(u16, FieldReader<'_>, Trailer)> {
     let is_checked = |fields: &mut FieldReader<'_>| {
         let checked = &bytes[..bytes.len() - fields.0.len()];
         fields.u64() == Some(checksum(checked, 0))
@@ -235,9 +251,29 @@ fn content(bytes: &[u8]) -> Option<(u16, FieldReader<'_>, Option<NodeId>)> {
     let mut fields = FieldReader(bytes.strip_prefix(MAGIC)?);
     let (format, content) = (fields.u16()?, fields.length_prefixed()?);
     is_checked(&mut fields).then(|| {
-        let process = fields.u128().filter(|_| is_checked(&mut fields));
-        (format, FieldReader(content), process.map(NodeId))
+        let last_instance = fields.u128().filter(|_| is_checked(&mut fields)).map(NodeId);
+        let secret = read_secret(&mut fields).filter(|_| is_checked(&mut fields));
+        (format, FieldReader(content), Trailer { last_instance, secret })
     })
+}
+
+fn encode_secret(secret: Option<&Secret>) -> Vec<u8> {
+    let (kind, key) = match secret {
+        None => (0, [0; 16]),
+        Some(Secret::Nothing) => (1, [0; 16]),
+        Some(Secret::Password(key)) => (2, key.first_bytes()),
+        Some(Secret::Unstored) => (3, [0; 16]),
+    };
+    [&[kind][..], &key].concat()
+}
+
+fn read_secret(fields: &mut FieldReader<'_>) -> Option<Secret> {
+    match (fields.u8()?, fields.u128()?.to_le_bytes()) {
+        (1, _) => Some(Secret::Nothing),
+        (2, key) => Some(Secret::Password(Keys::from_bytes(key))),
+        (3, _) => Some(Secret::Unstored),
+        _ => None,
+    }
 }
 
 fn write_members(members: &[RosterEntry], to: &mut Vec<u8>) {
@@ -280,5 +316,17 @@ mod tests {
         assert!(file.write(&mut disk).is_err() && disk.names().unwrap().is_empty());
         assert_eq!(file.limit_format(FORMAT), Ok(()));
         file.write(&mut disk).unwrap();
+    }
+
+    #[test]
+    fn each_secret_is_read_as_it_was_written() {
+        let (mut disk, mut file) = (Disk::default(), NodeFile::blank("a"));
+        file.last_instance = Some(NodeId(1));
+        let password = Secret::Password(Keys::from_bytes([7; 16]));
+        for secret in [Some(Secret::Nothing), Some(password), Some(Secret::Unstored), None] {
+            file.roster.secret = secret;
+            file.write(&mut disk).unwrap();
+            assert_eq!(NodeFile::read(&mut disk).unwrap().unwrap().roster, file.roster);
+        }
     }
 }

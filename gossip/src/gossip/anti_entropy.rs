@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::NodeId;
@@ -20,6 +21,9 @@ use crate::timers::Timer;
 
 /// Members offered to the encoder for one datagram: more than can fit.
 const MEMBERS_PER_DATAGRAM_MAX: usize = 24;
+
+/// A member pings one silent seed every [`Config::dead_retry`](crate::Config::dead_retry).
+const SEED_ALIAS_TIME: Duration = Duration::from_mins(5);
 
 impl Gossip {
     /// Sends our digest to one random live member that is not suspect, and schedules the next
@@ -159,6 +163,29 @@ impl Gossip {
             self.ping(now, seed, NodeId::NONE);
         }
         self.request_seed_resolution();
+    }
+
+    /// Whether this node has seeds, and a new node would reach no member through them. A member
+    /// that is expected back counts.
+    pub fn are_seeds_stale(&self, now: Moment) -> bool {
+        let is_seed = |it: &Member| {
+            it.is_name_reserved()
+                && !self.table.retired.contains(&it.id)
+                && self.seeds.contains(&it.peer)
+        };
+        self.has_seed_names
+            && self.cluster.is_some()
+            && now >= self.has_seed_alias_until
+            && !self.table.iter().any(is_seed)
+    }
+
+    /// Notes that a member has answered from this address.
+    pub(super) fn record_seed_alias(&mut self, now: Moment, from: SocketAddr, sender: NodeId) {
+        if self.table.with_id(sender).is_some_and(|it| it.peer != from)
+            && self.seeds.contains(&from)
+        {
+            self.has_seed_alias_until = self.has_seed_alias_until.max(now + SEED_ALIAS_TIME);
+        }
     }
 
     /// The seeds that are not the address of a live member.

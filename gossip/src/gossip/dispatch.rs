@@ -14,24 +14,65 @@ use piccolo_schema::time::Moment;
 use super::merge::UpdateSource;
 use super::{Gossip, LifecyclePhase};
 use crate::member::State;
-use crate::protocol::auth::AuthFault;
+use crate::protocol::auth::{AuthFault, Opened};
+use crate::protocol::keyring::Signature;
 use crate::protocol::message::{
     Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Message, Refusal,
 };
 use crate::protocol::reject::{Malformed, Reject};
 use crate::protocol::wire::decode;
 
+/// A message that has the signature which this node demands, if any.
+pub(super) struct Verified {
+    pub(super) message: Message,
+    signature: Signature,
+    /// Its number for the sender's replay window.
+    sequence: u64,
+}
+
 impl Gossip {
-    /// Authenticates and decodes a datagram. Returns the message and its anti-replay sequence
-    /// number.
-    pub(super) fn verify_and_decode(&mut self, datagram: &[u8]) -> Result<(Message, u64), Reject> {
+    /// Authenticates and decodes a datagram.
+    pub(super) fn verify_and_decode(&mut self, datagram: &[u8]) -> Result<Verified, Reject> {
         let (bytes, bytes_max) = (datagram.len(), self.config.datagram_bytes_max);
         if bytes > bytes_max {
             return Err(Reject::TooLong { bytes, bytes_max });
         }
-        let opened = self.authenticator.open(datagram)?;
-        let message = decode(&opened.payload).map_err(Reject::Malformed)?;
-        Ok((self.resolve_short_heartbeat(message)?, opened.sequence))
+        let Opened { payload, sequence, signature } = self.authenticator.open(datagram)?;
+        let message = self.resolve_short_heartbeat(decode(&payload).map_err(Reject::Malformed)?)?;
+        if signature == Signature::Own {
+            self.authenticator.add_key_holder(message.from);
+        }
+        Ok(Verified { message, signature, sequence })
+    }
+
+    /// Dispatches a message that is no replay, and then follows what it says about the secrets.
+    pub(super) fn receive_verified(
+        &mut self,
+        now: Moment,
+        from: SocketAddr,
+        Verified { mut message, signature, sequence }: Verified,
+    ) -> Result<(), Reject> {
+        if message.from == self.id {
+            return Err(Reject::FromOurselves);
+        }
+        if signature != Signature::Missing {
+            self.check_replay(now, from, &message, sequence)?;
+        }
+        let accepted = message.credentials.accepted.take().filter(|_| signature == Signature::Own);
+        let (sender, cluster) = (message.from, message.cluster);
+        let was_new = !self.cluster.is_some() && self.is_new();
+        let is_answer = matches!(message.body, Body::Ack { .. } | Body::Welcome(_));
+        let result = self.dispatch_unless_mismatched(now, from, message);
+        if is_answer {
+            self.record_seed_alias(now, from, sender);
+        }
+        if let Some(accepted) = accepted
+            && cluster.is_some()
+            && cluster == self.own_or_roster_cluster()
+        {
+            self.follow_secret(sender, &accepted, was_new);
+        }
+        result
     }
 
     /// Checks a message's sequence number against the sender's replay window.
@@ -40,18 +81,15 @@ impl Gossip {
     ///
     /// The message is a replay, or may be one. In the latter case its sender is challenged, which
     /// costs one datagram.
-    pub(super) fn check_replay(
+    fn check_replay(
         &mut self,
         now: Moment,
         from: SocketAddr,
         message: &Message,
         sequence: u64,
     ) -> Result<(), Reject> {
-        if message.from == self.id {
-            return Err(Reject::FromOurselves);
-        }
-        self.authenticator
-            .drop_stale_windows(self.config.members_max, |id| self.table.with_id(id).is_some());
+        let is_known = |id| id == message.from || self.table.with_id(id).is_some();
+        self.authenticator.drop_stale_windows(self.config.members_max, is_known);
         let fault = self.authenticator.check_replay(message.from, sequence, message.to == self.id);
         if fault == Err(AuthFault::Undated) {
             self.challenge_unknown_sender(now, from, message);

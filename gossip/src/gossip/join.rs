@@ -48,6 +48,10 @@ impl Gossip {
         self.send_joins(now);
         let is_starting = now.since(since) < self.config.create_wait;
         let wait = self.config.create_wait / ATTEMPTS_PER_CREATE_WAIT;
+        // Seeds that sign have usually answered the first attempt by now.
+        if now.since(since) >= wait / 2 {
+            self.contact_unsigned_seeds(now);
+        }
         let next = if is_starting { wait } else { self.config.join_retry };
         let next = self.with_jitter(next);
         self.timers.set(Timer::Join, now + next);

@@ -48,7 +48,7 @@ impl Gossip {
         self.refuse_mismatch(from, &message)?;
         self.check_not_excluded(now, &message)?;
         let follow_up = self.members_to_show_name(&message);
-        let Credentials { name, proofs } = std::mem::take(&mut message.credentials);
+        let Credentials { name, proofs, .. } = std::mem::take(&mut message.credentials);
         let (sender, is_from_member) = (message.from, message.cluster == self.cluster);
         self.dispatch(now, from, message)?;
         if let Some(name) = name {
@@ -124,7 +124,10 @@ impl Gossip {
             (Body::Refuse(Refusal::ClusterName { name, .. }), Some(ours)) if name != ours => {
                 Mismatch::ClusterName { theirs: name.clone(), ours: ours.to_owned() }
             }
-            (Body::Refuse(Refusal::Password { .. }), _) if !self.cluster.is_some() => {
+            // A node that resumes with keys has also sent a signed join, which may be accepted.
+            (Body::Refuse(Refusal::Password { .. }), _)
+                if !self.cluster.is_some() && (self.is_new() || !self.authenticator.has_keys()) =>
+            {
                 Mismatch::Password
             }
             _ => return Err(Reject::Unsolicited { from: by }),
@@ -146,7 +149,7 @@ impl Gossip {
     }
 
     /// Handles the refusal of a node that has neither a cluster nor a roster.
-    fn handle_refused_join(
+    pub(super) fn handle_refused_join(
         &mut self,
         now: Moment,
         message: &Message,
@@ -183,7 +186,7 @@ impl Gossip {
         (self.phase, self.refused) = (LifecyclePhase::Stopped, Some(refused));
     }
 
-    fn own_or_roster_cluster(&self) -> ClusterId {
+    pub(super) fn own_or_roster_cluster(&self) -> ClusterId {
         self.pending_join.rejoin.as_ref().map_or(self.cluster, |rejoin| rejoin.roster.cluster)
     }
 }

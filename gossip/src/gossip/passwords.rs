@@ -1,5 +1,6 @@
-//! The comparison of passwords, which keeps a new node out of a cluster that it was not meant for.
-//! It prevents accidents only: a node that sends no proofs is admitted.
+//! The comparison of the passwords that nodes accept from clients. Between nodes without keys, it
+//! keeps a new node out of a cluster that it was not meant for. That prevents accidents only: a
+//! node that sends no proofs is admitted.
 
 use std::net::SocketAddr;
 
@@ -50,6 +51,17 @@ impl Gossip {
         passwords.salt += 1;
         let keys = if is_join { &passwords.for_joins } else { &passwords.current };
         Some(keys.prove(self.id, passwords.salt))
+    }
+
+    /// The proofs in one join of a [seed check](crate::seed_checks). Wrong ones are those for
+    /// another salt, which nobody without the password can tell.
+    pub(super) fn proofs_for_check(
+        &self,
+        sender: NodeId,
+        are_right: bool,
+    ) -> Option<PasswordProofs> {
+        let proofs = self.passwords.as_ref()?.for_joins.prove(sender, u64::from(!are_right));
+        Some(PasswordProofs { salt: 0, ..proofs })
     }
 
     /// Whether the message is the join of a node with a new name that shares no password with this

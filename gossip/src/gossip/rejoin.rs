@@ -10,6 +10,7 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 use rand::seq::SliceRandom;
 
+use super::dispatch::Verified;
 use super::{Gossip, LifecyclePhase};
 use crate::action::{Event, Fatal};
 use crate::member::{Member, State, UNKNOWN_PORT};
@@ -39,7 +40,7 @@ impl Gossip {
                 _ => RosterStatus::Removed,
             },
         });
-        Roster { cluster: self.cluster, members: members.collect() }
+        Roster { cluster: self.cluster, members: members.collect(), secret: self.secret_to_store() }
     }
 
     /// Makes this node rejoin the roster's cluster and no other, overriding its
@@ -48,6 +49,7 @@ impl Gossip {
     /// sole member. Call this before anything else.
     pub fn resume(&mut self, roster: Roster, brings_entries: bool, now: Moment) {
         self.resumed_as_voter = self.me().stores_votes();
+        self.resume_secret(roster.secret.as_ref());
         let entries = if brings_entries { RESTARTED_WITH_WAL } else { 0 };
         let features = self.me().features | KEPT_DIRECTORY | entries;
         self.table.put(Member { features, ..self.me().clone() });
@@ -79,7 +81,7 @@ impl Gossip {
     /// announcements only once this node has answered its challenge. A message from an old member
     /// stops this node, and everything else is dropped.
     pub fn receive_during_replay(&mut self, now: Moment, from: SocketAddr, datagram: &[u8]) {
-        let Ok((message, _)) = self.verify_and_decode(datagram) else { return };
+        let Ok(Verified { message, .. }) = self.verify_and_decode(datagram) else { return };
         if message.to != self.id {
             return;
         }

@@ -2,23 +2,32 @@
 //! sequence number protects against replays.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::Hasher;
+use std::num::NonZeroU32;
 
 use piccolo_schema::ids::NodeId;
+use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use siphasher::sip128::{Hasher128, SipHasher24};
 use subtle::ConstantTimeEq;
 
 use super::cipher::{Cipher, ENCRYPTION_BYTES, Salt};
 use super::envelope;
+use super::keyring::{Keyring, Signature};
 
 const MAC_BYTES: usize = 16;
 const KEY_BYTES: usize = 16;
 
 /// Maximum number of keys: the signing key, and the previous or next one during a rotation.
 const KEYS_MAX: usize = 2;
+
+/// Each guess of a password from a recorded datagram costs this many hashes, and so does a start.
+const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(100_000).expect("it is not zero");
+
+/// It is fixed, because a new node knows nothing of its cluster but the password.
+const PASSWORD_SALT: &[u8] = b"piccolo cluster key 1";
 
 /// Size of a replay window in 64-bit words. It tolerates reordering by as many datagrams as it has
 /// bits.
@@ -31,6 +40,7 @@ const REPLAY_WINDOW_BITS: u64 = REPLAY_WINDOW_WORDS as u64 * 64;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Keys {
     keys: Vec<[u8; KEY_BYTES]>,
+    are_from_passwords: bool,
 }
 
 /// Never shows a key.
@@ -102,15 +112,55 @@ impl Keys {
             keys.push(key);
         }
         if (1..=KEYS_MAX).contains(&keys.len()) {
-            Ok(Self { keys })
+            Ok(Self { keys, are_from_passwords: false })
         } else {
             Err(KeyFault::Count { count: keys.len() })
         }
     }
 
+    /// Derives a key from each password with PBKDF2, which takes some milliseconds.
+    pub fn from_passwords(password: &str, alternate: Option<&str>) -> Self {
+        let derive = |password: &str| {
+            let (mut key, secret) = ([0; KEY_BYTES], password.as_bytes());
+            pbkdf2::derive(
+                PBKDF2_HMAC_SHA256,
+                PASSWORD_ITERATIONS,
+                PASSWORD_SALT,
+                secret,
+                &mut key,
+            );
+            key
+        };
+        let keys = std::iter::once(password).chain(alternate).map(derive).collect();
+        Self { keys, are_from_passwords: true }
+    }
+
+    /// The key of one password, as [`Self::first_bytes`] has returned it.
+    pub fn from_bytes(key: [u8; KEY_BYTES]) -> Self {
+        Self { keys: vec![key], are_from_passwords: true }
+    }
+
+    /// The first key, which is a secret.
+    pub fn first_bytes(&self) -> [u8; KEY_BYTES] {
+        self.keys[0]
+    }
+
+    /// Whether the keys are derived from passwords, and not read from a file.
+    pub const fn are_from_passwords(&self) -> bool {
+        self.are_from_passwords
+    }
+
+    pub(crate) fn first(&self) -> Self {
+        Self { keys: vec![self.first_bytes()], ..*self }
+    }
+
+    pub(crate) fn contain(&self, other: &Self) -> bool {
+        self.keys.contains(&other.first_bytes())
+    }
+
     /// The MAC of a message with the first key. `purpose` provides domain separation.
     pub fn mac(&self, purpose: u8, message: &[u8]) -> [u8; MAC_BYTES] {
-        self.keys.first().map_or([0; MAC_BYTES], |key| mac(key, purpose, message))
+        mac(&self.first_bytes(), purpose, message)
     }
 
     /// A fingerprint of each key, as 8 hexadecimal digits that do not reveal it. Equal keys have
@@ -155,14 +205,17 @@ const KEY_FINGERPRINT_MAC_PURPOSE: u8 = b'f';
 pub(crate) struct Opened<'a> {
     pub(crate) payload: Cow<'a, [u8]>,
     pub(crate) sequence: u64,
+    pub(crate) signature: Signature,
 }
 
 /// Encrypts outgoing datagrams and decrypts incoming ones, if there are keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Authenticator {
-    keys: Option<Keys>,
-    /// One for each key.
-    ciphers: Vec<Cipher>,
+    keyring: Keyring,
+    /// One for each key, in the order of [`Keyring::verify`].
+    ciphers: Vec<(Signature, Cipher)>,
+    /// The instances that have signed with one of the own keys.
+    key_holders: BTreeSet<NodeId>,
     salt: Salt,
     /// Sequence number of the last datagram. It is also a nonce, so it must never be reset.
     last_sequence: u64,
@@ -182,43 +235,64 @@ impl Authenticator {
         Self { salt, ..Self::default() }
     }
 
-    pub(crate) fn set_keys(&mut self, keys: Option<Keys>) {
-        self.ciphers = keys.iter().flat_map(|it| &it.keys).map(|key| Cipher::new(key)).collect();
-        self.keys = keys;
+    pub(crate) fn set_keyring(&mut self, keyring: Keyring) {
+        self.ciphers.clear();
+        for signature in [Signature::Former, Signature::Own] {
+            let keys = keyring.keys(signature).into_iter().flat_map(|it| &it.keys);
+            self.ciphers.extend(keys.map(|key| (signature, Cipher::new(key))));
+        }
+        self.keyring = keyring;
+    }
+
+    pub(crate) const fn keyring(&self) -> &Keyring {
+        &self.keyring
     }
 
     pub(crate) const fn has_keys(&self) -> bool {
-        self.keys.is_some()
+        self.keyring.own.is_some()
     }
 
-    /// The bytes that [`Self::protect`] adds.
+    pub(crate) fn add_key_holder(&mut self, id: NodeId) {
+        self.key_holders.insert(id);
+    }
+
+    pub(crate) fn has_own_keys(&self, id: NodeId) -> bool {
+        self.key_holders.contains(&id)
+    }
+
+    /// The most bytes that [`Self::protect`] adds.
     pub(crate) const fn overhead_bytes(&self) -> usize {
         if self.has_keys() { ENCRYPTION_BYTES } else { 0 }
     }
 
-    /// Makes a datagram of `payload`.
-    pub(crate) fn protect(&mut self, payload: Vec<u8>) -> Vec<u8> {
-        let Some(cipher) = self.ciphers.first() else { return payload };
+    /// Makes a datagram of `payload`. It is in clear text if no key makes that signature.
+    pub(crate) fn protect(&mut self, payload: Vec<u8>, signature: Signature) -> Vec<u8> {
+        let Some((_, cipher)) = self.ciphers.iter().find(|it| it.0 == signature) else {
+            return payload;
+        };
         self.last_sequence += 1;
         cipher.encrypt(self.salt, self.last_sequence, payload)
     }
 
-    /// The content of a datagram. Without keys, that is the whole datagram, with the number 0.
+    /// The content of a datagram. If it needs and has no signature, that is the whole datagram.
     ///
     /// # Errors
     ///
     /// The datagram was not made with one of our keys.
     pub(crate) fn open<'a>(&self, datagram: &'a [u8]) -> Result<Opened<'a>, AuthFault> {
-        let Some(keys) = &self.keys else {
-            return Ok(Opened { payload: datagram.into(), sequence: 0 });
-        };
-        self.decrypt(datagram).or_else(|_| self.open_signed(keys, datagram))
+        let unsigned =
+            Opened { payload: datagram.into(), sequence: 0, signature: Signature::Missing };
+        let Some(keys) = &self.keyring.own else { return Ok(unsigned) };
+        let opened = self.decrypt(datagram).or_else(|_| self.open_signed(keys, datagram));
+        opened.or_else(|fault| if self.keyring.is_open { Ok(unsigned) } else { Err(fault) })
     }
 
     fn decrypt(&self, datagram: &[u8]) -> Result<Opened<'static>, AuthFault> {
-        let decrypted = self.ciphers.iter().find_map(|cipher| cipher.decrypt(datagram));
-        let (payload, sequence) = decrypted.ok_or(AuthFault::Key)?;
-        Ok(Opened { payload: payload.into(), sequence })
+        let decrypt = |(signature, cipher): &(Signature, Cipher)| {
+            let (payload, sequence) = cipher.decrypt(datagram)?;
+            Some(Opened { payload: payload.into(), sequence, signature: *signature })
+        };
+        self.ciphers.iter().find_map(decrypt).ok_or(AuthFault::Key)
     }
 
     /// Opens clear text or an [`envelope`], followed by a sequence number and a MAC. Only release
@@ -231,13 +305,16 @@ impl Authenticator {
         }
         match envelope::content(payload) {
             Some(encrypted) => self.decrypt(&encrypted),
-            None => Ok(Opened { payload: payload.into(), sequence: u64::from_le_bytes(*sequence) }),
+            None => Ok(Opened {
+                payload: payload.into(),
+                sequence: u64::from_le_bytes(*sequence),
+                signature: Signature::Own,
+            }),
         }
     }
 
     /// Records the sequence number of a verified datagram. An unknown sender is accepted only if it
     /// addressed our id: the id is new with each instance, so no older datagram contains it.
-    /// Without keys, accepts everything.
     ///
     /// # Errors
     ///
@@ -248,9 +325,6 @@ impl Authenticator {
         number: u64,
         addressed: bool,
     ) -> Result<(), AuthFault> {
-        if self.keys.is_none() {
-            return Ok(());
-        }
         let window = match self.replay_windows.entry(from) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(_) if !addressed => return Err(AuthFault::Undated),
@@ -263,7 +337,7 @@ impl Authenticator {
         if window.insert(number) { Ok(()) } else { Err(AuthFault::Replayed) }
     }
 
-    /// Drops the windows of ids that are gone, once there are too many windows.
+    /// Forgets the ids that are gone, once there are too many.
     pub(crate) fn drop_stale_windows(
         &mut self,
         windows_max: usize,
@@ -271,6 +345,9 @@ impl Authenticator {
     ) {
         if self.replay_windows.len() > windows_max {
             self.replay_windows.retain(|id, _| is_known(*id));
+        }
+        if self.key_holders.len() > windows_max {
+            self.key_holders.retain(|id| is_known(*id));
         }
     }
 }

@@ -1,9 +1,11 @@
-//! What a datagram says about its sender's cluster name and passwords.
+//! What a datagram says about its sender's cluster name, passwords and keys.
 
 use piccolo_schema::gossip_capnp::datagram;
 use piccolo_schema::ids::NodeId;
 use ring::hmac;
 
+use super::auth::Keys;
+use super::keyring::Secret;
 use super::reject::Malformed;
 use super::wire::{read_id, read_name, write_id};
 
@@ -19,6 +21,15 @@ pub(crate) struct Credentials {
     pub(crate) name: Option<ClusterName>,
     /// `None` if the sender does not tell; without tags if it has no password.
     pub(crate) proofs: Option<PasswordProofs>,
+    /// Only from a member, and only in a datagram that it has encrypted with its own keys.
+    pub(crate) accepted: Option<Accepted>,
+}
+
+/// The secrets that a member accepts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Accepted {
+    OnlyOwn,
+    Also(Secret),
 }
 
 /// A cluster name, and a node that was started with it.
@@ -47,6 +58,12 @@ impl Credentials {
                 write_id(to.reborrow().init_named_by(), named_by.0);
             }
         }
+        match &self.accepted {
+            Some(Accepted::OnlyOwn | Accepted::Also(Secret::Unstored)) => to.set_closed(true),
+            Some(Accepted::Also(Secret::Nothing)) => to.set_former_key(&[]),
+            Some(Accepted::Also(Secret::Password(key))) => to.set_former_key(&key.first_bytes()),
+            None => {}
+        }
         if let Some(PasswordProofs { salt, tags }) = &self.proofs {
             let mut to = to.init_passwords();
             to.set_salt(*salt);
@@ -67,6 +84,17 @@ impl Credentials {
             let proofs = from.get_passwords()?;
             let tags = proofs.get_tags()?.iter().take(PROOFS_MAX).collect();
             credentials.proofs = Some(PasswordProofs { salt: proofs.get_salt(), tags });
+        }
+        if from.get_closed() {
+            credentials.accepted = Some(Accepted::OnlyOwn);
+        } else if from.has_former_key() {
+            let secret = match from.get_former_key()? {
+                [] => Secret::Nothing,
+                key => Secret::Password(Keys::from_bytes(
+                    key.try_into().map_err(|_| Malformed::Encoding)?,
+                )),
+            };
+            credentials.accepted = Some(Accepted::Also(secret));
         }
         Ok(credentials)
     }

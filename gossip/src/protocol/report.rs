@@ -124,6 +124,8 @@ pub struct Report {
     pub is_stopping: bool,
     /// Whether it has recently found that acknowledged writes may have been lost.
     pub has_lost_writes: bool,
+    /// Whether its certificate lacks a name that it announces to clients.
+    pub certificate_lacks_name: bool,
 }
 
 /// A node's client load in the last second.
@@ -211,6 +213,7 @@ impl Report {
         to.set_rebalancing_pace(self.rebalancing_pace);
         to.set_stopping(self.is_stopping);
         to.set_lost_writes(self.has_lost_writes);
+        to.set_certificate_lacks_name(self.certificate_lacks_name);
         to.set_vetoes_workers(self.vetoes_workers);
         if let Some(worker) = &self.worker {
             to.set_worker(worker.as_str());
@@ -288,6 +291,7 @@ impl Report {
             rebalancing_pace: from.get_rebalancing_pace(),
             is_stopping: from.get_stopping(),
             has_lost_writes: from.get_lost_writes(),
+            certificate_lacks_name: from.get_certificate_lacks_name(),
         }
     }
 }
@@ -414,6 +418,7 @@ pub(crate) mod tests {
             rebalancing_pace: 5,
             is_stopping: true,
             has_lost_writes: true,
+            certificate_lacks_name: true,
         }
     }
 

@@ -325,7 +325,7 @@ pub(super) fn unpack(mut datagram: &[u8]) -> Result<Reader<OwnedSegments>, Malfo
 /// A message without ids or name, which `Gossip::resolve_short_heartbeat` fills in.
 const fn message_without_ids(body: Body) -> Message {
     let (cluster, from, to) = (ClusterId::NONE, NodeId::NONE, NodeId::NONE);
-    let credentials = Credentials { name: None, proofs: None };
+    let credentials = Credentials { name: None, proofs: None, accepted: None };
     Message { cluster, from, from_name: String::new(), to, updates: Vec::new(), body, credentials }
 }
 

@@ -108,7 +108,11 @@ fn read_hello(hello: wire::hello::Reader<'_>) -> Result<Hello, Malformed> {
 }
 
 fn read_challenge(challenge: wire::challenge::Reader<'_>) -> Result<Challenge, Malformed> {
-    Ok(Challenge { nonce: read_id(challenge.get_nonce()?), mac: read_id(challenge.get_mac()?) })
+    Ok(Challenge {
+        nonce: read_id(challenge.get_nonce()?),
+        mac: read_id(challenge.get_mac()?),
+        former_mac: read_id(challenge.get_former_mac()?),
+    })
 }
 
 fn read_welcome(welcome: wire::welcome::Reader<'_>) -> Result<Welcome, Malformed> {

@@ -501,7 +501,10 @@ pub fn write_challenge(challenge: &Challenge, buffer: &mut Vec<u8>) {
     let mut message = Builder::new_default();
     let mut to = message.init_root::<wire::frame::Builder<'_>>().init_challenge();
     write_id(to.reborrow().init_nonce(), challenge.nonce);
-    write_id(to.init_mac(), challenge.mac);
+    write_id(to.reborrow().init_mac(), challenge.mac);
+    if challenge.former_mac != 0 {
+        write_id(to.init_former_mac(), challenge.former_mac);
+    }
     framing::append(&message, buffer);
 }
 
@@ -755,7 +758,7 @@ mod tests {
             features: 7,
             nonce: 8 << 90,
         };
-        let challenge = Challenge { nonce: 9 << 64, mac: u128::MAX };
+        let challenge = Challenge { nonce: 9 << 64, mac: u128::MAX, former_mac: 8 };
         let mut buffer = Vec::new();
         write_hello(&hello, &mut buffer);
         write_challenge(&challenge, &mut buffer);

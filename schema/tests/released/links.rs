@@ -32,7 +32,10 @@ pub(crate) fn written() -> Vec<u8> {
         nonce: (12 << 70) + 13,
     };
     link::write_hello(&hello, &mut buffer);
-    link::write_challenge(&Challenge { nonce: 14 << 70, mac: u128::MAX - 15 }, &mut buffer);
+    link::write_challenge(
+        &Challenge { nonce: 14 << 70, mac: u128::MAX - 15, former_mac: 0 },
+        &mut buffer,
+    );
     link::write_proof((16 << 80) + 17, &mut buffer);
     link::write_welcome(&Welcome { from: ME, protocol: 1, features: 18 }, &mut buffer);
     link::write_refusal("another cluster", &mut buffer);

@@ -38,7 +38,8 @@ pub struct Row {
     /// If it should be equal on all nodes: its index in a node's report, and its values. Nodes
     /// exchange positions in this list, so it only grows at its end.
     pub compared: Option<(usize, &'static [&'static str])>,
-    /// It depends on a cluster's machines or layout, so a restore only reports it.
+    /// It depends on a cluster's machines or layout, so a restore only reports it, and CONFIG SET
+    /// does not store it by itself.
     pub is_only_reported: bool,
     /// It only works if all nodes have it, so CONFIG SET stores it for the cluster.
     pub is_always_stored: bool,

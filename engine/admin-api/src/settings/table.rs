@@ -9,7 +9,9 @@ use super::Row;
 use super::Syntax::{Choice, Integer, Memory, Text};
 
 const CLUSTER: &str = "Cluster";
+const REPLICATION: &str = "Replication";
 const ACCESS: &str = "Access";
+const ADMIN: &str = "Access to the admin port";
 const DATA: &str = "Memory and disk";
 const ADDRESSES: &str = "Addresses, as HOST:PORT (--host sets them all)";
 const LIMITS: &str = "Limits";
@@ -18,10 +20,12 @@ const PROCESS: &str = "Process";
 const CLIENTS: &str = "Clients";
 const LOCATION: &str = "Location of keys (fixed when the cluster is created)";
 const KUBERNETES: &str = "Kubernetes";
+const CERTIFICATES: &str = "TLS certificates";
 const TLS: &str = "TLS";
 
 /// The headings with which `--help` begins. The others follow in the order of their rows.
-pub const FIRST_HEADINGS: &[&str] = &[CLUSTER, ACCESS, DATA, ADDRESSES, LIMITS, REBALANCING];
+pub const FIRST_HEADINGS: &[&str] =
+    &[CLUSTER, REPLICATION, ACCESS, ADMIN, DATA, ADDRESSES, LIMITS, REBALANCING];
 
 /// The unit of sizes. Each size has a minimum, below which the suffix must have been forgotten.
 const BYTES: &str = "bytes, optionally with a suffix k, m or g";
@@ -53,12 +57,16 @@ macro_rules! settings_table {
     "expect": flag(CLUSTER, "N").omitted_if_unset()
         .common("With --join: create a cluster once N nodes have met"),
         given expect: usize = whole("nodes, including this one, such as 2");
+    /// With --join: create the cluster if no seed is in one; only for the first start of the first
+    /// node
+    "bootstrap": flag(CLUSTER, "").omitted_if_unset(), given bootstrap: bool;
     /// Instead of --create: run one node that listens only for clients, and on --admin if given
     "standalone": flag(CLUSTER, "").omitted_if_unset(), given standalone: bool;
     /// Keep one replica of each key, evict, and continue without the keys of a failed node; all
     /// nodes need it
     "cache": flag(DATA, "").omitted_if_unset(), given cache: bool;
-    /// This machine's host name or IP address; makes the node reachable from other machines
+    /// This machine's host name or IP address, or auto for the address from which it reaches
+    /// --join; makes the node reachable from other machines
     "host": flag(CLUSTER, "HOST").omitted_if_unset()
         .common("Name or IP address at which others reach this node"), given host: Host;
     /// Stable name, which determines the ring position [default: --host, or the peer address]
@@ -84,7 +92,7 @@ macro_rules! settings_table {
     "admin": flag(ADDRESSES, "ADDR").common("Address for operators [default: 127.0.0.1:7381]"),
         given admin: Address;
     /// Serve /livez, /readyz, /servez and /metrics to any machine without a token
-    "admin-open-probes": flag(ACCESS, "true|false").by_default("false"),
+    "admin-open-probes": flag(ADMIN, "true|false").by_default("false"),
         given admin_open_probes: bool;
     /// Address advertised to clients [default: --client]
     "advertise-client": flag(ADDRESSES, "ADDR"), given advertise_client: Address;
@@ -99,11 +107,11 @@ macro_rules! settings_table {
     /// Pin shards to cores: auto, off, or a list such as 0,2,4
     "pin": flag(PROCESS, "auto|off|LIST").by_default("auto"), given pin: Pin;
     /// Replicas of each key; the cluster uses the highest value of any member
-    "replicas": flag(CLUSTER, "N").by_default("3").stored(Text).only_reported()
+    "replicas": flag(REPLICATION, "N").by_default("3").stored(Text).only_reported()
         .within(1..=VOTERS_MAX as u64, "replicas of each key"),
         given replicas: u8 = whole("replicas, from 1 to 5, such as 3");
     /// Replicas that must have a write before it is acknowledged
-    "acks": flag(CLUSTER, "majority|leader").by_default("majority")
+    "acks": flag(REPLICATION, "majority|leader").by_default("majority")
         .compared(2, &["majority", "leader"]), given acks: Acks;
     /// Memory limit for keys and values, such as 512m; 0 for no limit [default: from the cgroup]
     "max-memory": flag(DATA, "BYTES").by_default("0").within(1 << 20..=1 << 50, BYTES).or_zero()
@@ -122,9 +130,9 @@ macro_rules! settings_table {
     "value-bytes-max": flag(LIMITS, "BYTES").by_default("64m").in_config(&["proto-max-bulk-len"])
         .within(1 << 10..=VALUE_BYTES_MAX as u64, BYTES), given value_bytes_max: ByteCount;
     /// Failure domain, such as a rack; a slot's replicas go to different zones
-    "zone": flag(CLUSTER, "ZONE"), given zone: String;
+    "zone": flag(REPLICATION, "ZONE"), given zone: String;
     /// Share of the ring relative to other nodes
-    "weight": flag(CLUSTER, "N").by_default("1").within(1..=100, "times the default share"),
+    "weight": flag(REPLICATION, "N").by_default("1").within(1..=100, "times the default share"),
         given weight: u16 = whole("shares, from 1 to 100, such as 2");
 
     /// Seconds allowed for transferring leadership after SIGTERM
@@ -181,7 +189,10 @@ macro_rules! settings_table {
 
     /// File with the token that the admin port requires; allows a non-loopback --admin; reloaded on
     /// SIGHUP
-    "admin-token": flag(ACCESS, "FILE").omitted_if_unset(), given admin_token: PathBuf;
+    "admin-token": flag(ADMIN, "FILE").omitted_if_unset(), given admin_token: PathBuf;
+    /// File with a token that reads only /metrics and the discovery for Prometheus; allows a
+    /// non-loopback --admin; reloaded on SIGHUP
+    "monitoring-token": flag(ADMIN, "FILE").omitted_if_unset(), given monitoring_token: PathBuf;
     /// Persist the keys and the membership in this directory [default: piccolo-PORT, with the port
     /// of --peer]
     "data-dir": flag(DATA, "DIR").omitted_if_unset().in_config(&["dir"])
@@ -193,6 +204,7 @@ macro_rules! settings_table {
     /// Keep the keys off the disk: persist only members, users and settings in this directory
     "members-dir": flag(DATA, "DIR").omitted_if_unset(), given members_dir: PathBuf;
     /// File with the shared key that authenticates nodes to each other; reloaded on SIGHUP
+    /// [default: a key derived from the password]
     "cluster-key": flag(ACCESS, "FILE").omitted_if_unset()
         .common("Shared key that authenticates nodes to each other"), given cluster_key: PathBuf;
     /// Password that clients must give with AUTH
@@ -274,11 +286,22 @@ macro_rules! settings_table {
         given service_account: PathBuf;
 
     /// PEM file with this node's certificate and its chain; turns TLS on for all TCP ports
-    "tls-cert": flag(TLS, "FILE"), given tls_cert: PathBuf;
+    "tls-cert": flag(CERTIFICATES, "FILE"), given tls_cert: PathBuf;
     /// PEM file with the certificate's private key [default: --tls-cert]
-    "tls-key": flag(TLS, "FILE").hidden_variable(), given tls_key: PathBuf;
+    "tls-key": flag(CERTIFICATES, "FILE").hidden_variable(), given tls_key: PathBuf;
     /// PEM file with the authorities of nodes and clients [default: the system's, for nodes]
-    "tls-ca": flag(TLS, "FILE"), given tls_ca: PathBuf;
+    "tls-ca": flag(CERTIFICATES, "FILE"), given tls_ca: PathBuf;
+    /// PEM file with the key of an authority in --tls-ca, with which the node issues and renews its
+    /// own certificate, in place of --tls-cert
+    "tls-ca-key": flag(CERTIFICATES, "FILE").hidden_variable().omitted_if_unset(),
+        given tls_ca_key: PathBuf;
+    /// Names for that certificate, besides those of this machine and those that the node announces
+    "tls-name": flag(CERTIFICATES, "NAME,..").omitted_if_unset(),
+        given tls_names: Vec<String> = values::peer_name;
+    /// Seconds for which that certificate is valid; it is renewed after a third
+    "tls-lifetime": flag(CERTIFICATES, "SECONDS").by_default("7776000").omitted_if_unset()
+        .within(10..=31_536_000, "seconds"),
+        given tls_lifetime: u64 = whole("seconds without a unit, such as 7776000 for 90 days");
     /// allow and prefer also accept clear text; allow opens links in it
     "tls-mode": flag(TLS, "allow|prefer|require").by_default("require"), given tls_mode: Mode;
     /// Whether TLS clients need a certificate from --tls-ca
@@ -297,10 +320,10 @@ macro_rules! settings_table {
     "tls-ciphers": flag(TLS, "LIST"), given tls_ciphers: String;
 
     /// The channels that a new user may use
-    "acl-pubsub-default": no_flag().mutable(Choice(&["allchannels", "resetchannels"])),
+    "acl-pubsub-default": no_flag().stored(Choice(&["allchannels", "resetchannels"])),
         shard DefaultChannels(String);
     /// Maximum length of ACL LOG
-    "acllog-max-len": no_flag().mutable(Integer(0, 16_384)), shard AclLogEntriesMax(usize);
+    "acllog-max-len": no_flag().stored(Integer(0, 16_384)), shard AclLogEntriesMax(usize);
     /// The default share of false positives in a new Bloom filter
     "bf-error-rate": no_flag().stored(Text).always_stored(), shard BloomErrorRate(ErrorRate);
     /// The default capacity of a Bloom filter's next layer, over that of the last; 0 for no growth
@@ -311,7 +334,7 @@ macro_rules! settings_table {
         shard BloomCapacity(u64);
     /// Milliseconds that a script runs before other clients get BUSY; 0 for never
     "busy-reply-threshold": no_flag().in_config(&["busy-reply-threshold", "lua-time-limit"])
-        .mutable(Integer(0, i64::MAX)), shard BusyReplyThreshold(u64);
+        .stored(Integer(0, i64::MAX)), shard BusyReplyThreshold(u64);
     /// Seconds after which lists and metrics omit a retired member
     "hide-retired-after": no_flag().by_default("86400").stored(Integer(0, i64::MAX))
         .always_stored();
@@ -324,10 +347,10 @@ macro_rules! settings_table {
     /// Maximum length of each shard's slow log
     "slowlog-max-len": no_flag().stored(Integer(0, 16_384)), shard SlowlogEntriesMax(usize);
     /// The most bytes in a batch that approximate trimming removes from a stream; 0 for no limit
-    "stream-node-max-bytes": no_flag().by_default("4096").mutable(Memory),
+    "stream-node-max-bytes": no_flag().by_default("4096").stored(Memory),
         shard StreamBatchBytesMax(usize) in stream_batch_bytes_max;
     /// The most entries in such a batch; 0 for no limit
-    "stream-node-max-entries": no_flag().by_default("100").mutable(Integer(0, i64::MAX)),
+    "stream-node-max-entries": no_flag().by_default("100").stored(Integer(0, i64::MAX)),
         shard StreamBatchEntriesMax(usize) in stream_batch_entries_max;
     /// The most keys that each shard tracks for its clients; 0 for no limit
     "tracking-table-max-keys": no_flag().by_default("250000").stored(Integer(0, i64::MAX)),

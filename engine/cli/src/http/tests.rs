@@ -3,6 +3,8 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::thread::JoinHandle;
 
+use piccolo_admin_api::Token;
+
 use super::*;
 use crate::{Output, QueryFlags, members};
 

@@ -13,6 +13,7 @@ use piccolo_admin_api::shortage::Shortage;
 use piccolo_admin_api::slow_node::SlowNode;
 use piccolo_gossip::{Member, Report};
 use piccolo_schema::ids::NodeId;
+use piccolo_text::plural::{abridged, names_phrase};
 
 use super::{Handovers, Node, differences, shortage, slowness};
 
@@ -32,6 +33,35 @@ impl Node {
     /// What tells a routine change from a fault that lasts.
     pub fn changes(&self) -> Changes {
         self.service.changes.changes()
+    }
+
+    /// What needs an operator, although the cluster serves as well as ever. The worst comes first.
+    pub fn warnings(&self) -> Vec<String> {
+        let lacks_name = |it: &&Member| {
+            it.state.is_live()
+                && self.state.report_of(it.id).is_some_and(|it| it.certificate_lacks_name)
+        };
+        let names: Vec<_> = self.members().filter(lacks_name).map(|it| it.name.clone()).collect();
+        let certificates = (!names.is_empty()).then(|| {
+            format!(
+                "{} a name that its certificate lacks, so cluster and Sentinel clients cannot \
+                 connect: issue the certificate with that name, or use --tls-ca-key",
+                names_phrase(&abridged(&names), "announces", "each announce")
+            )
+        });
+        let seeds = self.state.gossip.are_seeds_stale(self.state.last_tick).then(|| {
+            format!(
+                "no address in the --join of {} leads to a member, so a new node with that setting \
+                 cannot join: list members there, or a DNS name for them",
+                self.name()
+            )
+        });
+        [self.peer_port_warning(), certificates, seeds].into_iter().flatten().collect()
+    }
+
+    /// Sets whether clients cannot verify this node under a name that it announces.
+    pub fn set_certificate_lacks_name(&mut self, lacks_name: bool) {
+        self.update_own_report(|own| own.certificate_lacks_name = lacks_name);
     }
 
     /// What the states of the members do not say, by name.

@@ -104,6 +104,7 @@ fn is_urgent_report_change(before: &Report, after: &Report) -> bool {
         || causes(before) != causes(after)
         || (before.worker, before.vetoes_workers) != (after.worker, after.vetoes_workers)
         || before.lacks_vote_space != after.lacks_vote_space
+        || before.certificate_lacks_name != after.certificate_lacks_name
         || before.is_stopping != after.is_stopping
         || before.has_lost_writes != after.has_lost_writes
         || faults(before) != faults(after)
@@ -124,6 +125,7 @@ impl Node {
         report.rebalancing_pace = self.state.reports.own_report.rebalancing_pace;
         report.is_stopping = self.leave.is_drain_slow || self.leave.is_urgent;
         report.worker = self.state.reports.own_report.worker;
+        report.certificate_lacks_name = self.state.reports.own_report.certificate_lacks_name;
         report.vetoes_workers = self.state.reports.own_report.vetoes_workers;
         report.ready = self.not_ready_because().is_none();
         self.fill_in_faults(&mut report);

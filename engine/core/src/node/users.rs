@@ -91,6 +91,10 @@ impl Node {
         self.state.gossip.refused()
     }
 
+    pub(super) fn shared_users(&self) -> Option<&SharedUsers> {
+        self.users.as_ref().map(|it| &*it.shared)
+    }
+
     /// Whether the node cannot serve clients, because its users may be out of date.
     pub(super) fn are_users_unconfirmed(&self) -> bool {
         self.users.as_ref().is_some_and(|it| it.shared.confirmed_until() <= self.state.last_tick)

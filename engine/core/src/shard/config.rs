@@ -96,9 +96,9 @@ pub struct ShardConfig {
     /// The caller answers each [target request](super::Shard::next_target_request) once, as
     /// MIGRATE needs.
     pub allows_migrate: bool,
-    /// A [`BusyResponder`](super::BusyResponder) may answer the shard's clients. The node must have
-    /// no peers.
-    pub has_busy_responder: bool,
+    /// No other node can join, so a [`BusyResponder`](super::BusyResponder) may answer the shard's
+    /// clients.
+    pub is_standalone: bool,
 
     /// Only for the simulator: the feature bits that the shard lacks, as an older release would.
     pub hidden_features: Option<u64>,
@@ -141,7 +141,7 @@ impl ShardConfig {
             wall_clock: None,
             secure_random: None,
             allows_migrate: false,
-            has_busy_responder: false,
+            is_standalone: false,
             hidden_features: None,
             switches: Switches::NONE,
         }

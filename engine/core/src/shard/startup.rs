@@ -75,7 +75,7 @@ fn create_context(config: &ShardConfig, now: Now) -> Context {
 
 fn configure_peers(shard: &mut Shard, config: &ShardConfig) {
     let handshake = &mut shard.env.peers.handshake;
-    handshake.keys.clone_from(&config.keys);
+    handshake.keyring.own.clone_from(&config.keys);
     handshake.hidden_features = config.hidden_features;
     if config.compatible_with.is_some() {
         let features = Release::supported_features(config.compatible_with);
@@ -113,7 +113,8 @@ fn configure_clients(shard: &mut Shard, config: &ShardConfig) {
     slots.leader_wait = config.leader_wait;
     slots.scripts.timer.time_limit = config.script_time;
     slots.scripts.time.clock = config.wall_clock;
-    if config.has_busy_responder {
+    env.context.settings.is_standalone = config.is_standalone;
+    if config.is_standalone {
         let libraries = slots.scripts.libraries.clone();
         clients.connections.loan = Some(Box::new(Loan { libraries, ..Loan::default() }));
     }

@@ -125,6 +125,11 @@ impl<T> ConnectionTable<T> {
         self.slab.iter().map(|(_, found)| &found.connection)
     }
 
+    pub(crate) fn ids_where(&self, is_wanted: impl Fn(&T) -> bool) -> Vec<ConnectionId> {
+        let wanted = self.slab.iter().filter(|(_, found)| is_wanted(&found.connection));
+        wanted.map(|(_, found)| found.connection_id).collect()
+    }
+
     /// Marks a connection as having output or needing to be closed, and returns it.
     #[inline]
     pub(crate) fn mark_dirty(&mut self, connection_id: ConnectionId) -> Option<&mut T> {

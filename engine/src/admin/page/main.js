@@ -31,8 +31,9 @@ class HttpError extends Error {
  */
 async function ask(path, method = "GET") {
   const token = sessionStorage.getItem("token");
+  const authorization = (method !== "GET" && typedLogin()) || (token && `Bearer ${token}`);
   /** @type {Record<string, string>} */
-  const headers = token ? { authorization: `Bearer ${token}` } : {};
+  const headers = authorization ? { authorization } : {};
   const signal = AbortSignal.timeout(PATIENCE_MILLIS);
   const answer = await fetch(`v1/${path}`, { method, headers, signal }).catch(() => {
     throw new Error("This node does not answer");
@@ -132,6 +133,19 @@ function askForToken() {
   byId("token").focus();
 }
 
+// Without a token, a change needs the login of a user.
+function typedLogin() {
+  const bytes = new TextEncoder().encode(`${byId("user").value}:${byId("password").value}`);
+  return byId("credentials").hidden ? "" : `Basic ${btoa(String.fromCharCode(...bytes))}`;
+}
+
+/** @type {(error: Error) => void} */
+function showRefusal(error) {
+  const isFirst = error instanceof HttpError && error.status === 401 && !typedLogin();
+  show("failure", prose(isFirst ? "This change needs the password." : error.message));
+  if (isFirst) byId("credentials").hidden = false;
+}
+
 // Every request that changes the cluster goes through this confirmation dialog.
 /** @type {(deed: string, consequence: string, method: string, path: keyof AdminApi) => void} */
 function confirmChange(deed, consequence, method, path) {
@@ -139,8 +153,7 @@ function confirmChange(deed, consequence, method, path) {
   show("consequence", consequence);
   show("failure");
   show("yes", deed.split(" ")[0]);
-  byId("yes").onclick = () =>
-    ask(path, method).then(closeQuestion, ({ message }) => show("failure", prose(message)));
+  byId("yes").onclick = () => ask(path, method).then(closeQuestion, showRefusal);
   byId("question").showModal();
 }
 

@@ -9,6 +9,8 @@ interface Elements extends Record<PlainId, HTMLElement> {
   question: HTMLDialogElement;
   ring: SVGSVGElement;
   token: HTMLInputElement;
+  user: HTMLInputElement;
+  password: HTMLInputElement;
 }
 
 type PlainId =

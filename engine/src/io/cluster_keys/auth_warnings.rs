@@ -73,17 +73,18 @@ fn mismatch_warning(
 ) -> Option<String> {
     match reject {
         Reject::Unauthentic(AuthFault::Key) if in_cluster => Some(format!(
-            "gossip from {from} is not signed with a key in --cluster-key: if that node should \
-             be a member, give it the same key file"
+            "gossip from {from} is not signed with a key of this node: if that node should be a \
+             member, give both the same --cluster-key, or else --requirepass"
         )),
         Reject::Unauthentic(AuthFault::Key) => Some(format!(
-            "gossip from {from} is not signed with a key in --cluster-key, and this node has no \
-             cluster yet: one of the two nodes has the wrong key; give both the same key file"
+            "gossip from {from} is not signed with a key of this node, which has no cluster yet: \
+             one of the two nodes has the wrong key; give both the same --cluster-key, or else \
+             --requirepass"
         )),
         // To a node without a key, the MAC looks like garbage after the message.
         Reject::Malformed(Malformed::Encoding) if !has_key && !in_cluster => Some(format!(
             "gossip from {from} cannot be read, and this node has no cluster yet: if the other \
-             nodes have a --cluster-key, give this node the same file"
+             nodes have a --cluster-key or --requirepass, give this node the same"
         )),
         Reject::Version { .. } | Reject::Mismatch(_) => {
             Some(format!("gossip from {from} is ignored, since {reject}"))
@@ -161,7 +162,7 @@ mod tests {
         );
         let sealed = Reject::Malformed(Malformed::Encoding);
         let keyless = LocalKeyAndClusterState { has_key: false, in_cluster: false };
-        assert!(told(&sealed, keyless).unwrap().contains("give this node the same file"));
+        assert!(told(&sealed, keyless).unwrap().contains("give this node the same"));
         assert_eq!(told(&sealed, MEMBER), None, "noise of the network");
         let replayed = Reject::Unauthentic(AuthFault::Replayed);
         assert_eq!(told(&replayed, MEMBER), None);

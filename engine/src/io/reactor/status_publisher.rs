@@ -119,6 +119,7 @@ impl StatusPublisher {
         self.view.publish_diagnostics(Diagnostics {
             refused_nodes: node.refused_nodes(),
             security_warnings: self.security_warnings(node, &status.name),
+            warnings: node.warnings(),
             shortage: node.shortage(),
             wrong_clocks: node.wrong_clocks(),
             differences: node.differences(),

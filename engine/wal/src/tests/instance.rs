@@ -123,7 +123,7 @@ impl Instance {
         }
         loader.segment_bytes = SEGMENT_BYTES as u64;
         let mut writer = loader.into_writer(NodeId(seed.into()), policy, SHARDS as u16)?;
-        writer.push_roster(1, Roster { cluster: CLUSTER, members: Vec::new() });
+        writer.push_roster(1, Roster { cluster: CLUSTER, ..Roster::default() });
         let mut wals = [0, 1].map(|shard| WalBuffer::new(shard, policy, HASHER, SEGMENT_BYTES));
         let slots = (0..SLOTS).map(|index| {
             let read = replay.take(Slot::of_hash(index as u16));

@@ -25,7 +25,7 @@ impl Node {
         let mut loader = WalLoader::new(disk.clone(), "a").unwrap();
         loader.segment_bytes = NODE_BYTES_MAX as u64;
         let mut writer = loader.into_writer(NodeId(1), policy, shards).unwrap();
-        writer.push_roster(1, Roster { cluster: CLUSTER, members: Vec::new() });
+        writer.push_roster(1, Roster { cluster: CLUSTER, ..Roster::default() });
         let wals = (0..shards).map(|shard| {
             let share = NODE_BYTES_MAX / usize::from(shards);
             let mut wal = WalBuffer::new(shard, policy, KeyHasher::new(CLUSTER), share);

@@ -11,7 +11,7 @@ const NEW: &str = "f00102030405060708090a0b0c0d0e0f";
 
 fn authenticator(text: &str) -> Authenticator {
     let mut authenticator = Authenticator::default();
-    authenticator.set_keys(Some(Keys::parse(text).unwrap()));
+    authenticator.set_keyring(Keyring::new(Some(Keys::parse(text).unwrap())));
     authenticator
 }
 
@@ -27,7 +27,7 @@ fn a_datagram_of_each_form_opens_and_a_modified_one_does_not() {
     let open = |keys, datagram: &[u8]| {
         authenticator(keys).open(datagram).map(|it| (it.payload.into_owned(), it.sequence))
     };
-    let encrypted = authenticator(OLD).protect(b"ping".to_vec());
+    let encrypted = authenticator(OLD).protect(b"ping".to_vec(), Signature::Own);
     for datagram in [signed(&envelope::wrap(&encrypted)), signed(b"ping"), encrypted] {
         assert_eq!(open(OLD, &datagram), Ok((b"ping".to_vec(), 1)));
         assert_eq!(open(NEW, &datagram), Err(AuthFault::Key));
@@ -58,7 +58,7 @@ fn keys_rotate_while_nodes_hold_two() {
     let stages = [OLD, &old_first, &new_first, NEW];
     for pair in stages.windows(2) {
         for (from, to) in [(pair[0], pair[1]), (pair[1], pair[0])] {
-            let datagram = authenticator(from).protect(b"ping".to_vec());
+            let datagram = authenticator(from).protect(b"ping".to_vec(), Signature::Own);
             assert!(authenticator(to).open(&datagram).is_ok(), "{from} to {to}");
         }
     }
@@ -88,6 +88,13 @@ fn fingerprints_tell_keys_apart_and_do_not_show_them() {
     assert!(both.iter().all(|print| print.len() == 8 && !OLD.contains(print)), "{both:?}");
     // Pinned: nodes of different versions are compared by it while a key is replaced.
     assert_eq!(alone(OLD), ["337aac0f"]);
+}
+
+/// Source of the expected bytes: `hashlib.pbkdf2_hmac` of Python.
+#[test]
+fn the_key_of_a_password_matches_another_implementation() {
+    let key = Keys::from_passwords("secret", None).first_bytes();
+    assert_eq!(u128::from_be_bytes(key), 0xd351_d5e2_b74f_fd80_be1b_f9c2_9ce4_b675);
 }
 
 #[test]

@@ -5,8 +5,10 @@ use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
 use super::*;
 use crate::config::DATAGRAM_BYTES_MIN;
 use crate::member::tests::member;
+use crate::protocol::auth::Keys;
 use crate::protocol::cipher::ENCRYPTION_BYTES;
-use crate::protocol::credentials::{ClusterName, PROOFS_MAX, PasswordProofs};
+use crate::protocol::credentials::{Accepted, ClusterName, PROOFS_MAX, PasswordProofs};
+use crate::protocol::keyring::Secret;
 use crate::protocol::report::tests::full_report;
 
 fn message(body: Body, updates: Vec<Member>) -> Message {
@@ -20,7 +22,9 @@ fn largest_message(body: Body, updates: Vec<Member>) -> Message {
     let name = ClusterName { text: "c".repeat(NAME_BYTES_MAX), named_by: NodeId(u128::MAX) };
     let has_proofs = matches!(body, Body::Join(_) | Body::Ping(_) | Body::Ack { .. });
     let proofs = PasswordProofs { salt: u64::MAX, tags: vec![u64::MAX; PROOFS_MAX] };
-    let credentials = Credentials { name: Some(name), proofs: has_proofs.then_some(proofs) };
+    let accepted = Some(Accepted::Also(Secret::Password(Keys::from_bytes([0xff; 16]))));
+    let credentials =
+        Credentials { name: Some(name), proofs: has_proofs.then_some(proofs), accepted };
     Message { from_name: "n".repeat(NAME_BYTES_MAX), credentials, ..message(body, updates) }
 }
 

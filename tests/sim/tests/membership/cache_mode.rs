@@ -50,7 +50,7 @@ fn a_node_of_the_other_kind_that_has_resumed_alone_exits() {
         assert!(world.run_until(seconds(30), World::has_converged));
         let cluster = world.gossip(1).cluster();
         world.nodes[0].side = 1;
-        world.resume(0, (NodeId(7), 1), Roster { cluster, members: Vec::new() });
+        world.resume(0, (NodeId(7), 1), Roster { cluster, ..Roster::default() });
         assert!(world.run_until(seconds(30), |world| world.gossip(0).cluster() == cluster));
         world.nodes[0].side = 0;
         assert_only_the_first_exits(&mut world);

@@ -17,4 +17,5 @@ mod locators;
 mod malformed;
 mod naming;
 mod replay;
+mod secrets;
 mod takeover_evidence;

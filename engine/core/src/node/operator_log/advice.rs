@@ -41,8 +41,8 @@ fn no_cluster_text(seeds: &[SocketAddr], expect: usize, found: &[&str]) -> Strin
         ),
     };
     format!(
-        "no cluster found yet: {asked}; {bootstrap} (check the --peer addresses, UDP and \
-         --cluster-key)"
+        "no cluster found yet: {asked}; {bootstrap} (check the --peer addresses, UDP, and \
+         --cluster-key or --requirepass)"
     )
 }
 
@@ -221,8 +221,8 @@ mod tests {
             none,
             "no cluster found yet: --join gives no other address that resolves; with --expect, \
              list this node's --host in --join; if there is no cluster and no node has --expect, \
-             give each node --expect N, or one node --create (check the --peer addresses, UDP and \
-             --cluster-key)"
+             give each node --expect N, or one node --create (check the --peer addresses, UDP, \
+             and --cluster-key or --requirepass)"
         );
         let two = no_cluster_text(&seeds[..2], 3, &[]);
         assert!(two.contains("at 10.0.0.1:1, 10.0.0.1:2 (--join); --expect needs 3"), "{two}");

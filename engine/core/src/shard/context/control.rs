@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use piccolo_gossip::Keys;
+use piccolo_gossip::Keyring;
 use piccolo_schema::ids::{ClusterId, NodeId};
 
 use crate::shard::transport::ConnectionId;
@@ -20,8 +20,8 @@ pub enum Control {
     /// The node bootstraps this cluster together with other nodes. It creates every slot, and the
     /// others will get replicas.
     Found(ClusterId),
-    /// The cluster keys that authenticate new links.
-    Keys(Keys),
+    /// The secrets that authenticate links.
+    Keys(Keyring),
     /// Another node grants this node a lease under a new epoch.
     Supported {
         /// The granting node.

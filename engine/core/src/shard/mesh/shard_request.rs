@@ -1,6 +1,7 @@
 //! Requests to a shard itself, not to a slot. One command sends them to every shard of the node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use piccolo_command::script::cache::ScriptSha;
 use piccolo_schema::time::Moment;
@@ -8,6 +9,7 @@ use piccolo_schema::watch::Poll;
 
 use super::client_filter::ClientFilter;
 use super::slot_stats::SlotStatsQuery;
+use super::work::DEADLINE;
 use crate::shard::context::settings::Setting;
 use crate::shard::protocol::announcement::Announcements;
 use crate::shard::transport::ConnectionId;
@@ -24,6 +26,16 @@ pub(crate) struct PauseTimes {
     pub(crate) until: Moment,
     /// It also lasts while its reply waits for earlier commands, which is at most until then.
     pub(crate) held_until: Moment,
+}
+
+impl PauseTimes {
+    /// The longest wait of CLIENT PAUSE for earlier commands, and time for its end to reach all
+    /// shards.
+    const HOLD_MAX: Duration = DEADLINE.saturating_add(Duration::from_secs(5));
+
+    pub(crate) fn new(now: Moment, timeout: Duration) -> Self {
+        Self { until: now + timeout, held_until: now + Self::HOLD_MAX }
+    }
 }
 
 /// A request to a shard itself, not to one of its slots.

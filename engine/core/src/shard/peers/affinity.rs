@@ -51,7 +51,9 @@ impl Peers {
     }
 
     /// Adds a sibling's link, and sends its welcome.
-    pub(crate) fn adopt(&mut self, moved: MovedLink) -> ConnectionId {
+    pub(crate) fn adopt(&mut self, mut moved: MovedLink) -> ConnectionId {
+        // Neither shard may have had the link when its secret was revoked.
+        moved.link.is_closing |= !self.handshake.keyring.accepts(moved.link.signature);
         let id = self.links.open(|_| *moved.link);
         self.links.mark_dirty(id);
         id

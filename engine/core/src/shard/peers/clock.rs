@@ -45,9 +45,10 @@ impl Peers {
     /// Takes a reading, unless it is a relay's or its sender has not proved that it is a member.
     #[cold]
     pub(crate) fn on_clock(&mut self, connection_id: ConnectionId, reading: Moment, now: Moment) {
-        if let Some(Link { direction: Direction::Out(link), .. }) = self.links.get(connection_id)
+        if let Some(Link { direction: Direction::Out(link), signature, .. }) =
+            self.links.get(connection_id)
             && link.path != Path::ToRelay
-            && (link.is_welcomed || link.is_authenticated || self.handshake.keys.is_none())
+            && (link.is_welcomed || self.handshake.keyring.accepts(*signature))
             && let Some(peer) = self.nodes.find_mut(link.node)
         {
             peer.clock = Some(PeerClock { reading, received_at: now });

@@ -3,10 +3,13 @@
 //! With a key, each side authenticates with a MAC over fresh nonces from both sides, so a replayed
 //! handshake fails. Traffic after the handshake is neither encrypted nor authenticated.
 //!
+//! While a cluster changes its secret, both sides use the best one that they share. So only the
+//! links of strangers have to end when the nodes stop accepting the former secret.
+//!
 //! Padding precedes the hello and the welcome, so a link opens only if packets of the full size
 //! pass in both directions.
 
-use piccolo_gossip::Keys;
+use piccolo_gossip::{Keyring, Signature};
 use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::PROTOCOL;
@@ -29,6 +32,8 @@ const REFUSAL_PREFIX: &str = "refused: ";
 const WRONG_NODE_REFUSAL_PREFIX: &str = "this is node ";
 const GONE_NODE_REFUSAL_SUFFIX: &str = " is known to be gone";
 
+const SAME_SECRET_ADVICE: &str = "give both nodes the same --cluster-key, or else --requirepass";
+
 /// Together, the frames of padding exceed a jumbo frame of 9216 bytes.
 const PADDING_FRAME_BYTES: u32 = 3072;
 const PADDING_FRAMES: usize = 3;
@@ -37,8 +42,7 @@ const _: () = assert!((PADDING_FRAME_BYTES as usize) < UNAUTHENTICATED_FRAME_BYT
 /// A shard's keys, protocol versions and nonce counter for handshakes.
 #[derive(Debug)]
 pub(crate) struct Handshake {
-    /// The cluster's keys, if any. Open links stay open when the keys change.
-    pub(crate) keys: Option<Keys>,
+    pub(crate) keyring: Keyring,
     /// Oldest and newest supported protocol version.
     pub(crate) protocol_version_range: (u16, u16),
     /// The capabilities that this node advertises.
@@ -52,7 +56,7 @@ pub(crate) struct Handshake {
 impl Default for Handshake {
     fn default() -> Self {
         Self {
-            keys: None,
+            keyring: Keyring::default(),
             protocol_version_range: PROTOCOL,
             features: features::SUPPORTED,
             hidden_features: None,
@@ -83,7 +87,7 @@ impl Handshake {
         link: &mut Link,
         item: &Item<'_>,
     ) -> Result<(), String> {
-        let out = &mut link.outbox.bytes;
+        let (out, signature) = (&mut link.outbox.bytes, &mut link.signature);
         match (&mut link.direction, item) {
             (Direction::In(link), Item::Hello { hello, .. })
                 if link.source.is_none() && link.pending_challenge.is_none() =>
@@ -91,22 +95,25 @@ impl Handshake {
                 self.on_hello(context, link, hello, out)
             }
             (Direction::In(link), Item::Proof(mac)) if link.source.is_none() => {
-                let hello = self.verify_proof(link, *mac)?;
+                let hello;
+                (hello, *signature) = self.verify_proof(link, *mac)?;
                 self.welcome(context, link, &hello, out)
             }
             (Direction::Out(link), Item::Challenge(challenge))
-                if !link.is_authenticated && !link.is_welcomed =>
+                if !link.is_challenged && !link.is_welcomed =>
             {
-                self.on_challenge(link, challenge, out)
+                *signature = self.on_challenge(link, challenge, out)?;
+                Ok(())
             }
             (Direction::Out(link), Item::Welcome(welcome)) if !link.is_welcomed => {
-                self.on_welcome(link, welcome)?;
+                self.on_welcome(link, welcome, *signature)?;
                 if link.path == Path::ToRelay {
                     // That was the relay's welcome. The handshake with the peer follows.
                     let hello = self.hello(context, link.node, link.lane);
                     write_padding(out);
                     link::write_hello(&hello, out);
                     *link = OutboundLink::new(link.node, link.lane, hello, Path::Relayed);
+                    *signature = Signature::Missing;
                 }
                 Ok(())
             }
@@ -118,7 +125,7 @@ impl Handshake {
     }
 
     /// Checks a hello's cluster, addressee and version, and that its sender is not gone. Answers
-    /// with a challenge if this node has a key, and otherwise with the welcome.
+    /// with a challenge if this node needs or can get a proof, and otherwise with the welcome.
     fn on_hello(
         &mut self,
         context: &Context,
@@ -137,46 +144,62 @@ impl Handshake {
         if context.members.gone.contains(&hello.from) {
             return Err(format!("node {}{GONE_NODE_REFUSAL_SUFFIX}", hello.from));
         }
+        if self.keyring.own.is_none() || self.keyring.is_open && hello.nonce == 0 {
+            return self.welcome(context, link, hello, out);
+        }
         let nonce = self.nonce(context.me, context.index);
-        let Some(keys) = &self.keys else { return self.welcome(context, link, hello, out) };
-        let mac = u128::from_le_bytes(keys.mac(CHALLENGE_MAC_TAG, &transcript(hello, nonce)));
-        link::write_challenge(&Challenge { nonce, mac }, out);
+        let text = transcript(hello, nonce);
+        let [mac, former_mac] =
+            [Signature::Own, Signature::Former].map(|it| self.mac(it, CHALLENGE_MAC_TAG, &text));
+        link::write_challenge(&Challenge { nonce, mac, former_mac }, out);
         link.pending_challenge = Some(Box::new((*hello, nonce)));
         Ok(())
     }
 
-    /// On an outbound link, verifies the peer's MAC and then proves that this node has the key.
+    /// On an outbound link, verifies the peer's MAC, proves that this node has the same secret, and
+    /// returns which one that is.
     fn on_challenge(
         &self,
         link: &mut OutboundLink,
         challenge: &Challenge,
         out: &mut Vec<u8>,
-    ) -> Result<(), String> {
-        let Some(keys) = &self.keys else {
-            return Err("the peer requires a cluster key: give this node --cluster-key".into());
-        };
-        let text = transcript(&link.hello, challenge.nonce);
-        if !keys.verify(CHALLENGE_MAC_TAG, &text, &challenge.mac.to_le_bytes()) {
-            return Err("the peer has a different --cluster-key".into());
+    ) -> Result<Signature, String> {
+        if self.keyring.own.is_none() {
+            return Err(format!("the peer requires a secret: {SAME_SECRET_ADVICE}"));
         }
-        link.is_authenticated = true;
-        link::write_proof(u128::from_le_bytes(keys.mac(PROOF_MAC_TAG, &text)), out);
-        Ok(())
+        let text = transcript(&link.hello, challenge.nonce);
+        let verify = |mac: u128| self.keyring.verify(CHALLENGE_MAC_TAG, &text, &mac.to_le_bytes());
+        let signature = match verify(challenge.mac) {
+            Signature::Missing => verify(challenge.former_mac),
+            signature => signature,
+        };
+        if !self.keyring.accepts(signature) {
+            return Err(format!("the peer has another secret: {SAME_SECRET_ADVICE}"));
+        }
+        link.is_challenged = true;
+        link::write_proof(self.mac(signature, PROOF_MAC_TAG, &text), out);
+        Ok(signature)
     }
 
-    /// Verifies a peer's proof and returns its hello.
-    fn verify_proof(&self, link: &mut InboundLink, mac: u128) -> Result<Hello, String> {
+    /// Verifies a peer's proof. Returns its hello, and the secret that it has proved.
+    fn verify_proof(
+        &self,
+        link: &mut InboundLink,
+        mac: u128,
+    ) -> Result<(Hello, Signature), String> {
         let (hello, nonce) =
             *link.pending_challenge.take().ok_or("a key proof without a challenge")?;
         let text = transcript(&hello, nonce);
-        if self
-            .keys
-            .as_ref()
-            .is_none_or(|keys| !keys.verify(PROOF_MAC_TAG, &text, &mac.to_le_bytes()))
-        {
-            return Err(format!("node {} has a different --cluster-key", hello.from));
+        let signature = self.keyring.verify(PROOF_MAC_TAG, &text, &mac.to_le_bytes());
+        if !self.keyring.accepts(signature) {
+            return Err(format!("node {} has another secret: {SAME_SECRET_ADVICE}", hello.from));
         }
-        Ok(hello)
+        Ok((hello, signature))
+    }
+
+    /// Zero if this node has no key for that signature.
+    fn mac(&self, signature: Signature, tag: u8, text: &[u8]) -> u128 {
+        self.keyring.keys(signature).map_or(0, |keys| u128::from_le_bytes(keys.mac(tag, text)))
     }
 
     /// Accepts an inbound link and sends the welcome.
@@ -198,13 +221,18 @@ impl Handshake {
         Ok(())
     }
 
-    /// Marks an outbound link as welcomed. Fails if the version is unsupported, or if this node has
-    /// a key and the peer has not proved that it has it too.
-    fn on_welcome(&self, link: &mut OutboundLink, welcome: &Welcome) -> Result<(), String> {
+    /// Marks an outbound link as welcomed. Fails if the version is unsupported, or if the peer has
+    /// not proved a secret that this node demands.
+    fn on_welcome(
+        &self,
+        link: &mut OutboundLink,
+        welcome: &Welcome,
+        signature: Signature,
+    ) -> Result<(), String> {
         self.negotiate_version((welcome.protocol, welcome.protocol))?;
         self.check_release(welcome.from, welcome.features)?;
-        if self.keys.is_some() && !link.is_authenticated {
-            return Err("the peer has no cluster key: give it --cluster-key".into());
+        if !self.keyring.accepts(signature) {
+            return Err(format!("the peer has no secret: {SAME_SECRET_ADVICE}"));
         }
         link.is_welcomed = true;
         Ok(())
@@ -213,12 +241,11 @@ impl Handshake {
     /// A nonce that is unpredictable without the key. It never repeats, even across instances,
     /// because it depends on the node id. Zero without a key.
     fn nonce(&mut self, me: NodeId, shard: u16) -> u128 {
-        let Some(keys) = &self.keys else { return 0 };
         self.nonce_count += 1;
         let mut text = me.0.to_le_bytes().to_vec();
         text.extend(shard.to_le_bytes());
         text.extend(self.nonce_count.to_le_bytes());
-        u128::from_le_bytes(keys.mac(NONCE_MAC_TAG, &text))
+        self.mac(Signature::Own, NONCE_MAC_TAG, &text)
     }
 
     fn advertised_features(&self) -> u64 {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_gossip::Keyring;
 use piccolo_gossip::State;
 use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
@@ -175,6 +176,19 @@ impl Peers {
             self.events.extend((!was_lazy).then_some(LinkEvent::Opened(node, lane)));
         }
         Ok(())
+    }
+
+    /// Replaces the secrets, and closes the links whose secret no longer suffices. A rotation of
+    /// the own keys closes none.
+    pub(crate) fn set_keyring(&mut self, context: &mut Context, keyring: Keyring) {
+        let earlier = std::mem::replace(&mut self.handshake.keyring, keyring);
+        let is_revoked = |link: &Link| {
+            link.remote() != LinkRemoteEnd::Unauthenticated
+                && self.handshake.keyring.revokes(&earlier, link.signature)
+        };
+        for connection_id in self.links.ids_where(is_revoked) {
+            self.disconnect(context, connection_id);
+        }
     }
 
     /// Counts and logs a fault of the other side, and closes the link. An inbound link is sent the

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use piccolo_gossip::Signature;
 use piccolo_ring::group::Lane;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::limits::OFFERED_BYTES_MIN;
@@ -54,6 +55,8 @@ pub(super) struct Link {
     pub(super) outbox: Outbox,
     /// Which side opened the link, with the state that only such a link has.
     pub(super) direction: Direction,
+    /// With which secret the other side has authenticated itself so far.
+    pub(super) signature: Signature,
     pub(super) created_at: Moment,
     /// When the other side last read something, or the outbox was last empty.
     last_progress: Moment,
@@ -93,8 +96,8 @@ pub(crate) struct OutboundLink {
     pub(crate) lane: Lane,
     /// The hello that was sent.
     pub(crate) hello: Hello,
-    /// The peer has proved that it has the cluster key.
-    pub(crate) is_authenticated: bool,
+    /// The peer's challenge has been answered.
+    pub(crate) is_challenged: bool,
     /// The peer has sent its welcome.
     pub(crate) is_welcomed: bool,
     pub(super) path: Path,
@@ -139,6 +142,7 @@ impl Link {
             inbox,
             outbox,
             direction,
+            signature: Signature::Missing,
             created_at: now,
             last_progress: now,
             is_closing: false,
@@ -236,7 +240,7 @@ impl Link {
 impl OutboundLink {
     /// A link on which only `hello` has been sent.
     pub(super) fn new(node: NodeId, lane: Lane, hello: Hello, path: Path) -> Self {
-        Self { node, lane, hello, is_authenticated: false, is_welcomed: false, path }
+        Self { node, lane, hello, is_challenged: false, is_welcomed: false, path }
     }
 }
 

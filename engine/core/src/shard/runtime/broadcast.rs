@@ -5,8 +5,10 @@ use std::cmp::Reverse;
 
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::{Reply, value};
+use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
 
+use super::forwarding::direct::Target;
 use super::task::{OnDisconnect, Task};
 use super::task_runner::{try_begin_task, with_clients, with_shard};
 use super::wait::until_retry;
@@ -24,14 +26,25 @@ const NOT_LISTED_ERROR: &[u8] = b"-TRYAGAIN a live node has not answered: see `p
     or ask each node at its cluster port\r\n";
 const KILL_UNKNOWN_ERROR: &[u8] = b"-UNKNOWN a live node has not answered, so the clients may or \
     may not be closed: repeat the command, or see `piccolo status`\r\n";
+const PAUSE_UNKNOWN_ERROR: &[u8] = b"-UNKNOWN a live node has not answered, so its clients may or \
+    may not be paused: repeat the command, or see `piccolo status`\r\n";
 
 /// An encoded direct request, and the shards of other nodes that get it.
 #[derive(Debug)]
 pub(crate) struct PeerQuery {
     pub(crate) shards: Vec<ShardAddress>,
     pub(crate) body: Vec<u8>,
-    /// For CLIENT KILL: the number of ids. With that many closed, no further answer matters.
-    pub(crate) kills_max: Option<usize>,
+    pub(crate) command: PeerCommand,
+}
+
+/// The subcommand of CLIENT that asks other nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum PeerCommand {
+    List,
+    /// With the number of ids, if it has any. With that many closed, no further answer matters.
+    Kill(Option<usize>),
+    /// PAUSE or UNPAUSE.
+    Pause,
 }
 
 /// How the shards' answers become one reply.
@@ -70,18 +83,23 @@ pub(crate) fn begin_broadcast(
         if let ShardRequest::PauseClients { times, .. } = request { Some(*times) } else { None };
     let merge = async move {
         let mut answers = call::queued_answers(shards.into()).await;
-        let answered = match peers {
-            Some(peers) => peers.ask(&mut answers).await?,
-            None => Vec::new(),
+        let mut answered = Vec::new();
+        let mut result = match peers {
+            Some(peers) => peers.ask(&mut answered, &mut answers).await,
+            None => Ok(()),
         };
-        if kills {
-            let concerned = shards_with_kills(&answered, &answers[shards.into()..]);
-            Box::pin(quiescence::await_shards(&concerned, task::now().moment + DEADLINE)).await?;
+        let of_peers = &answers[shards.into()..];
+        if kills && result.is_ok() {
+            let concerned = shards_with_kills(&answered, of_peers);
+            result =
+                Box::pin(quiescence::await_shards(&concerned, task::now().moment + DEADLINE)).await;
         } else if let Some(times) = pause {
-            let result = Box::pin(quiescence::await_shards(&[], started_at + DEADLINE)).await;
-            restart_pause(times, started_at);
-            result?;
+            if result.is_ok() {
+                result = Box::pin(quiescence::await_shards(&answered, started_at + DEADLINE)).await;
+            }
+            Box::pin(restart_pause(times, started_at, &answered, of_peers)).await;
         }
+        result?;
         Ok(task::reply(|reply| format.merge(&answers, reply)))
     };
     // Only its task ends the hold of a pause.
@@ -101,10 +119,22 @@ fn shards_with_kills(shards: &[ShardAddress], answers: &[Vec<u8>]) -> Vec<ShardA
     if counted.is_empty() { shards.to_vec() } else { counted }
 }
 
-/// Lets a pause last for its whole timeout after its reply, in all shards.
-fn restart_pause(times: PauseTimes, started_at: Moment) {
-    let until = task::now().moment + times.until.since(started_at);
-    let times = PauseTimes { until, ..times };
+/// Lets a pause last for its whole timeout after its reply, in this node and in the `peers` that
+/// gave these `answers`. If the request is lost, a peer's pause only lasts until its hold ends.
+async fn restart_pause(
+    times: PauseTimes,
+    started_at: Moment,
+    peers: &[ShardAddress],
+    answers: &[Vec<u8>],
+) {
+    let timeout = times.until.since(started_at);
+    let requests = peers.iter().zip(answers).filter_map(|(to, answer)| {
+        let held_until = Moment(value::integer(answer)?.cast_unsigned());
+        let body = ShardMessage::RestartPause { timeout, held_until }.encode();
+        Some((call::send_direct(0, Target::Once(*to), &body), *to))
+    });
+    call::answers_of_shards(requests.collect(), started_at + DEADLINE, |_, _| {}).await;
+    let times = PauseTimes { until: task::now().moment + timeout, ..times };
     with_clients(|clients, _, env| {
         clients.backpressure.restart_pause(times);
         env.mesh.broadcast(&ShardRequest::RestartPause(times));
@@ -112,12 +142,14 @@ fn restart_pause(times: PauseTimes, started_at: Moment) {
 }
 
 impl PeerQuery {
-    /// Adds the answers of all live nodes to those of this one. Returns the shards that have
-    /// answered.
-    async fn ask(mut self, answers: &mut Vec<Vec<u8>>) -> Result<Vec<ShardAddress>, Failure> {
-        let mut answered = Vec::new();
+    /// Adds the answers of all live nodes to those of this one, and their shards to `answered`.
+    async fn ask(
+        mut self,
+        answered: &mut Vec<ShardAddress>,
+        answers: &mut Vec<Vec<u8>>,
+    ) -> Result<(), Failure> {
         if self.has_killed_all(answers) {
-            return Ok(answered);
+            return Ok(());
         }
         let (deadline, mut result) = (task::now().moment + DEADLINE, Ok(()));
         loop {
@@ -133,20 +165,22 @@ impl PeerQuery {
             .await;
             with_shard(|shard| self.shards.retain(|it| shard.is_live(it.node)));
             if self.shards.is_empty() || self.has_killed_all(answers) {
-                return result.map(|()| answered);
-            } else if self.kills_max.is_some() {
-                // A repeat would not count the clients that the lost request has closed.
-                return Err(Failure { cause: Cause::Unknown, reply: KILL_UNKNOWN_ERROR.into() });
-            } else if task::now().moment >= deadline {
-                return Err(Failure::of_command(NOT_LISTED_ERROR));
+                return result;
             }
-            until_retry().await;
+            let unknown = |reply: &[u8]| Failure { cause: Cause::Unknown, reply: reply.into() };
+            match self.command {
+                // A repeat would not count the clients that the lost request has closed.
+                PeerCommand::Kill(_) => return Err(unknown(KILL_UNKNOWN_ERROR)),
+                _ if task::now().moment < deadline => until_retry().await,
+                PeerCommand::List => return Err(Failure::of_command(NOT_LISTED_ERROR)),
+                PeerCommand::Pause => return Err(unknown(PAUSE_UNKNOWN_ERROR)),
+            }
         }
     }
 
     fn has_killed_all(&self, answers: &[Vec<u8>]) -> bool {
         let counts = answers.iter().filter_map(|answer| value::integer(answer));
-        self.kills_max.is_some_and(|max| counts.sum::<i64>() as usize >= max)
+        matches!(self.command, PeerCommand::Kill(Some(max)) if counts.sum::<i64>() as usize >= max)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use piccolo_resp::{Args, number};
+use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
 
 use super::dispatch::ServerCommandCall;
@@ -12,17 +13,13 @@ use crate::shard::clients::session::{ListenerKind, ReplyMode, Session, is_valid_
 use crate::shard::context::settings::PipelineOrder;
 use crate::shard::mesh::client_filter::{ClientFilter, FilterUse};
 use crate::shard::mesh::shard_request::{PauseTimes, ShardRequest};
-use crate::shard::mesh::work::DEADLINE;
 use crate::shard::protocol::direct::Direct;
-use crate::shard::runtime::broadcast::{AnswerMergeFormat, PeerQuery};
+use crate::shard::runtime::broadcast::{AnswerMergeFormat, PeerCommand, PeerQuery};
 
 pub(super) const INVALID_CLIENT_NAME_ERROR: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
 
 const INVALID_TIMEOUT_ERROR: &str = "ERR timeout is not an integer or out of range";
-
-/// The longest wait of CLIENT PAUSE for earlier commands, and time for its end to reach all shards.
-const PAUSE_HOLD_MAX: Duration = DEADLINE.saturating_add(Duration::from_secs(5));
 
 /// The most bytes of filters that are copied to each shard of the other nodes.
 const FILTER_BYTES_MAX: usize = 1 << 20;
@@ -77,10 +74,11 @@ impl ServerCommandCall<'_> {
         let filter = |words: &mut dyn Iterator<Item = &[u8]>, purpose| {
             ClientFilter::parse(words, (purpose, id), |it| context.users.table.user(it).is_some())
         };
+        let by_address = || [b"ADDR", args.get(2), b"SKIPME", b"no"];
         let (request, format) = match (sub, args.len()) {
             (b"list", 2 | 4..) => (ListClients(filter(options, FilterUse::List)?), Format::Text),
             (b"kill", 3) => {
-                let options = &mut [b"ADDR", args.get(2), b"SKIPME", b"no"].into_iter();
+                let options = &mut by_address().into_iter();
                 (KillClients(filter(options, FilterUse::Kill)?), Format::OkIfAnyClient)
             }
             (b"kill", 4..) => (KillClients(filter(options, FilterUse::Kill)?), Format::Count),
@@ -89,7 +87,9 @@ impl ServerCommandCall<'_> {
             (b"unpause", _) => (UnpauseClients, Format::Ok),
             _ => return Err("ERR syntax error".into()),
         };
-        let peers = self.peer_query(&request, args);
+        let is_by_address = format == Format::OkIfAnyClient;
+        let words = if is_by_address { by_address().into() } else { args.iter().skip(2).collect() };
+        let peers = self.peer_query(&request, words);
         if peers.as_ref().is_some_and(|it| it.body.len() > FILTER_BYTES_MAX) {
             return Err("ERR the filters exceed 1 MiB: use several commands".into());
         }
@@ -104,23 +104,36 @@ impl ServerCommandCall<'_> {
         Ok(true)
     }
 
-    /// At the client port, CLIENT LIST and CLIENT KILL ID cover the other nodes. Cluster clients
-    /// ask each node themselves.
-    fn peer_query(&mut self, request: &ShardRequest, args: &Args<'_>) -> Option<PeerQuery> {
+    /// At the client port, a subcommand covers the other nodes. Cluster clients ask each node
+    /// themselves.
+    fn peer_query(&mut self, request: &ShardRequest, words: Vec<&[u8]>) -> Option<PeerQuery> {
         if self.listener_kind() != ListenerKind::Client || self.is_at_sentinel_port() {
             return None;
         }
-        let filter = args.iter().skip(2).collect();
-        let (direct, kills_max) = match request {
-            ShardRequest::ListClients(_) => (Direct::ListClients { filter }, None),
-            ShardRequest::KillClients(parsed) => {
-                (Direct::KillClients { filter }, Some(parsed.id_count()?))
+        let (context, filter) = (&self.env.context, words.into_iter().collect());
+        let pause = |message: ShardMessage| {
+            context
+                .members
+                .supports(message.feature())
+                .then(|| (message.encode(), PeerCommand::Pause))
+        };
+        let (body, command) = match request {
+            ShardRequest::ListClients(_) => {
+                (Direct::ListClients { filter }.encode(), PeerCommand::List)
             }
+            ShardRequest::KillClients(parsed) => {
+                (Direct::KillClients { filter }.encode(), PeerCommand::Kill(parsed.id_count()))
+            }
+            ShardRequest::PauseClients { times, all } => pause(ShardMessage::PauseClients {
+                timeout: times.until.since(context.now.moment),
+                includes_reads: *all,
+            })?,
+            ShardRequest::UnpauseClients => pause(ShardMessage::UnpauseClients)?,
             _ => return None,
         };
         let io = self.clients.io(self.slots, self.env);
         let shards = io.peer_shards(|it| io.is_live(it));
-        (!shards.is_empty()).then(|| PeerQuery { shards, body: direct.encode(), kills_max })
+        (!shards.is_empty()).then_some(PeerQuery { shards, body, command })
     }
 }
 
@@ -171,8 +184,8 @@ fn parse_client_pause(args: &Args<'_>, now: Moment) -> Result<ShardRequest, Stri
     if millis > PAUSE_MILLIS_MAX {
         return Err(format!("ERR timeout of {millis} ms exceeds the limit of {PAUSE_MILLIS_MAX}"));
     }
-    let (until, held_until) = (now + Duration::from_millis(millis), now + PAUSE_HOLD_MAX);
-    Ok(ShardRequest::PauseClients { times: PauseTimes { until, held_until }, all })
+    let times = PauseTimes::new(now, Duration::from_millis(millis));
+    Ok(ShardRequest::PauseClients { times, all })
 }
 
 fn set_info(session: &mut Session, option: &[u8], value: &[u8]) -> Result<(), String> {

@@ -103,13 +103,8 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'stat
 /// The shard's values, by the names of their rows.
 fn values_by_row(context: &Context) -> Vec<(&'static str, Vec<u8>)> {
     let Context { settings, users, locator, .. } = context;
-    let channels = if users.defaults.allows_all_channels { "allchannels" } else { "resetchannels" };
-    let busy_millis = settings.busy_reply_threshold.unwrap_or(settings.script_time_max).as_millis();
     let mut all = vec![
-        ("acl-pubsub-default", text(channels)),
         ("aclfile", text(users.shared.acl_file().unwrap_or_default())),
-        ("acllog-max-len", text(users.shared.audit.log().entries_max)),
-        ("busy-reply-threshold", text(busy_millis)),
         ("key-groups", text(locator.key_groups())),
         ("requirepass", settings.password.clone().unwrap_or_default()),
         ("single-slot-databases", text(locator.single_slot_databases())),
@@ -193,7 +188,7 @@ impl ServerCommandCall<'_> {
     fn apply_to_all_shards(&mut self, request: &ShardRequest) -> bool {
         let settings = if let ShardRequest::ChangeSettings(all) = request { &all[..] } else { &[] };
         let Some(of_cluster) = settings.iter().find(|setting| match setting {
-            Setting::Password(_) => self.env.context.users.has_cluster_password(),
+            Setting::Password(_) => changes_default_user(&self.env.context, self.listener_kind()),
             _ => matches!(setting, Setting::EventClasses(_)),
         }) else {
             return self.broadcast(request, AnswerMergeFormat::Ok);
@@ -202,6 +197,7 @@ impl ServerCommandCall<'_> {
         if !clients.connections.session(*connection_id).is_some_and(Session::pause_until_answered) {
             return false;
         }
+        let former = env.context.settings.password.clone();
         if matches!(of_cluster, Setting::Password(_)) {
             env.context.users.shared.forget_former_passwords();
         }
@@ -214,7 +210,12 @@ impl ServerCommandCall<'_> {
         }
         let rules = match env.context.settings.password.as_deref() {
             Some(password) => vec![b"resetpass".to_vec(), [b">", password].concat()],
-            None => vec![b"nopass".to_vec()],
+            // `nopass` alone would leave the other nodes their `--requirepass`.
+            None => former
+                .map(|it| [b">", &it[..]].concat())
+                .into_iter()
+                .chain([b"nopass".into()])
+                .collect(),
         };
         self.set_user(DEFAULT_USER, rules)
     }
@@ -225,13 +226,30 @@ pub(super) fn is_redis_server(context: &Context) -> bool {
     context.settings.redis.as_ref().is_some_and(|it| it.is_redis_server)
 }
 
+/// Whether the client takes a whole cluster for one Redis. Cluster clients ask each node
+/// themselves.
+fn addresses_cluster(context: &Context, listener_kind: ListenerKind) -> bool {
+    listener_kind == ListenerKind::Client
+        && !context.settings.is_standalone
+        && context.users.shared.settings.is_connected()
+}
+
+/// Whether a new `requirepass` is for the cluster, and not only for this node.
+fn changes_default_user(context: &Context, listener_kind: ListenerKind) -> bool {
+    context.users.has_cluster_password() || addresses_cluster(context, listener_kind)
+}
+
 /// Whether the CONFIG SET with `args` changes the cluster's value of `name`, and not this node's.
-fn is_stored(context: &Context, args: &Args<'_>, name: &str) -> bool {
+fn is_stored(context: &Context, args: &Args<'_>, listener_kind: ListenerKind, name: &str) -> bool {
+    let is_for_cluster = addresses_cluster(context, listener_kind);
     // The log's level changes only through its stored value.
     let must_store = |name: &str| {
         context.users.shared.settings.stored(name).is_some()
             || name == "loglevel" && is_redis_server(context)
-            || config_row(name).is_some_and(|it| it.is_always_stored)
+            || config_row(name).is_some_and(|it| {
+                it.is_always_stored
+                    || is_for_cluster && it.stored_name().is_some() && !it.is_only_reported
+            })
     };
     if name != EVENTS {
         return must_store(name);
@@ -267,7 +285,7 @@ fn settings(
             return Err(failed("duplicate parameter"));
         }
         if name == "requirepass" {
-            check_password(context, value, args.len() == 4).map_err(failed)?;
+            check_password(context, listener_kind, value, args.len() == 4).map_err(failed)?;
         }
         if let Some(directive) = directives::find(context, &name) {
             match directives::parse(context, directive, value) {
@@ -280,7 +298,7 @@ fn settings(
         if is_redis_server(context)
             && let Some(setting) = Setting::of_directive(name.as_bytes(), args.get(index + 1))
         {
-            if is_stored(context, args, &name) {
+            if is_stored(context, args, listener_kind, &name) {
                 return Err(failed(
                     "a stored value overrides it: run `piccolo config unset maxmemory-policy`",
                 ));
@@ -299,7 +317,7 @@ fn settings(
                     context.clients_possible()
                 )));
             }
-            _ if storable.is_some_and(|name| is_stored(context, args, name)) => {
+            _ if storable.is_some_and(|name| is_stored(context, args, listener_kind, name)) => {
                 let value = String::from_utf8_lossy(value);
                 let assignment = context.users.shared.settings.assignment(&name, Some(&value));
                 stored.push(assignment.map_err(|why| failed(&why))?);
@@ -316,10 +334,15 @@ fn settings(
 }
 
 /// Checks a new `requirepass`, which `is_alone` if its CONFIG SET names no other setting.
-fn check_password(context: &Context, value: &[u8], is_alone: bool) -> Result<(), &'static str> {
+fn check_password(
+    context: &Context,
+    listener_kind: ListenerKind,
+    value: &[u8],
+    is_alone: bool,
+) -> Result<(), &'static str> {
     if context.settings.listeners.open && value.is_empty() {
         Err("this node is reachable from other machines, so it needs a password")
-    } else if !is_alone && context.users.has_cluster_password() {
+    } else if !is_alone && changes_default_user(context, listener_kind) {
         Err("it changes the default user of the whole cluster, so set it alone")
     } else {
         Ok(())

@@ -1,6 +1,7 @@
 //! Executes one shard's part of a command that involves all shards.
 
 use piccolo_resp::Reply;
+use piccolo_schema::shard_message::ShardMessage;
 use piccolo_schema::time::Moment;
 use piccolo_store::allocator;
 
@@ -13,7 +14,7 @@ use crate::shard::features::messaging::leader::drop_standing_requests_of_link;
 use crate::shard::features::transactions::leader::key_counts::count_keys_with_intents;
 use crate::shard::features::watchers::polls::{answer_watcher_poll, await_steps};
 use crate::shard::mesh::client_filter::{ClientFilter, FilterUse};
-use crate::shard::mesh::shard_request::ShardRequest;
+use crate::shard::mesh::shard_request::{PauseTimes, ShardRequest};
 use crate::shard::protocol::answer::MALFORMED_REQUEST;
 use crate::shard::protocol::direct::Direct;
 use crate::shard::runtime::quiescence::Awaited;
@@ -51,7 +52,7 @@ impl ServerCommands {
                 Some(Direct::KillClients { filter }) => {
                     parse(&filter, FilterUse::Kill).map(ShardRequest::KillClients)
                 }
-                _ => None,
+                _ => pause_request(&request.body, env.context.now.moment),
             };
             match parsed.map(|it| self.run_shard_request(clients, slots, env, &it)) {
                 Some(answer) if answer.len() <= PEER_ANSWER_BYTES_MAX => {
@@ -88,10 +89,15 @@ impl ServerCommands {
                 clients.backpressure.pause(*times, *all);
                 let awaited = if *all { Awaited::All } else { Awaited::Writes };
                 clients.add_all_earlier_commands(awaited, context.now.moment);
+                reply.integer(times.held_until.0.cast_signed());
             }
-            ShardRequest::RestartPause(times) => clients.backpressure.restart_pause(*times),
+            ShardRequest::RestartPause(times) => {
+                clients.backpressure.restart_pause(*times);
+                reply.ok();
+            }
             ShardRequest::UnpauseClients => {
                 clients.backpressure.unpause(&mut clients.connections, context);
+                reply.ok();
             }
             ShardRequest::ChangeSettings(settings) => {
                 clients.change_own_settings(slots, env, settings);
@@ -126,6 +132,23 @@ impl ServerCommands {
             ShardRequest::Wake(task) => clients.connections.task_queue.wake(*task),
         }
         answer
+    }
+}
+
+/// What another node's message about a pause asks of this shard.
+fn pause_request(body: &[u8], now: Moment) -> Option<ShardRequest> {
+    match ShardMessage::decode(body)? {
+        ShardMessage::PauseClients { timeout, includes_reads } => {
+            Some(ShardRequest::PauseClients {
+                times: PauseTimes::new(now, timeout),
+                all: includes_reads,
+            })
+        }
+        ShardMessage::RestartPause { timeout, held_until } => {
+            Some(ShardRequest::RestartPause(PauseTimes { until: now + timeout, held_until }))
+        }
+        ShardMessage::UnpauseClients => Some(ShardRequest::UnpauseClients),
+        _ => None,
     }
 }
 

@@ -117,6 +117,14 @@ impl Slots {
                 let (source, body) = (work.head.source, work.body.to_vec());
                 return self.clients_requests.push_back(ClientsRequest { source, requester, body });
             }
+            Some(
+                ShardMessage::PauseClients { .. }
+                | ShardMessage::RestartPause { .. }
+                | ShardMessage::UnpauseClients,
+            ) if led_slot.is_none() => {
+                let (source, body) = (work.head.source, work.body.to_vec());
+                return self.server_requests.push(ClientsRequest { source, requester, body });
+            }
             Some(ShardMessage::CacheReport(report)) if led_slot.is_none() => {
                 let (cache, now) = (env.context.cache.as_ref(), env.context.now.moment);
                 let answer =

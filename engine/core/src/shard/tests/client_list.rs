@@ -36,13 +36,13 @@ fn only_the_client_port_lists_the_clients_of_other_nodes() {
 }
 
 #[test]
-fn only_an_id_kills_a_client_of_another_node() {
+fn any_filter_kills_a_client_of_another_node() {
     let (mut cluster, workers) = with_workers(Cluster::new());
     let kill = call(&mut cluster, workers[2], "CLIENT ID").replace(':', "CLIENT KILL ID ");
     assert_eq!(call_at(&mut cluster, A, &format!("{kill} TYPE pubsub")), ":0");
     assert_eq!(call_at(&mut cluster, A, &kill), ":1");
-    assert_eq!(call_at(&mut cluster, A, "CLIENT KILL NAME worker"), ":1");
-    assert_eq!(workers.map(|it| cluster.is_open(it)), [false, true, false]);
+    assert_eq!(call_at(&mut cluster, A, "CLIENT KILL NAME worker"), ":2");
+    assert_eq!(workers.map(|it| cluster.is_open(it)), [false; 3]);
 }
 
 #[test]

@@ -72,7 +72,7 @@ impl Follower {
         let mut opening = WalLoader::new(disk.clone(), "a").unwrap();
         opening.segment_bytes = UNSYNCED_BYTES_MAX as u64;
         let mut writer = opening.into_writer(ME, SyncPolicy::Always, 1).unwrap();
-        writer.push_roster(1, Roster { cluster: CLUSTER, members: Vec::new() });
+        writer.push_roster(1, Roster { cluster: CLUSTER, ..Roster::default() });
         let mut follower = Self {
             shard,
             slot: slot(),

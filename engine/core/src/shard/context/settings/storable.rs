@@ -27,8 +27,15 @@ pub(crate) fn names() -> Vec<&'static str> {
     names
 }
 
-pub(crate) fn of_shard(Context { settings, memory, slowlog, .. }: &Context) -> ShardSettings {
+pub(crate) fn of_shard(
+    Context { settings, memory, slowlog, users, .. }: &Context,
+) -> ShardSettings {
+    let channels = if users.defaults.allows_all_channels { "allchannels" } else { "resetchannels" };
+    let busy_after = settings.busy_reply_threshold.unwrap_or(settings.script_time_max);
     let without_field = [
+        Setting::DefaultChannels(channels.to_owned()),
+        Setting::AclLogEntriesMax(users.shared.audit.log().entries_max),
+        Setting::BusyReplyThreshold(busy_after.as_millis() as u64),
         Setting::MemoryMax(memory.node_bytes_max),
         Setting::Policy(memory.policy),
         Setting::ClientsMax(settings.listeners.clients_max),

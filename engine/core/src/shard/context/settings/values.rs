@@ -58,6 +58,8 @@ macro_rules! shard_settings {
             pub(crate) script_time_max: Duration,
             /// `busy-reply-threshold`, once it has been set.
             pub(crate) busy_reply_threshold: Option<Duration>,
+            /// No other node can join this one.
+            pub(crate) is_standalone: bool,
             pub(crate) bloom_defaults: BloomDefaults,
         }
 
@@ -80,6 +82,7 @@ macro_rules! shard_settings {
                     endpoints: Endpoints::default(),
                     script_time_max: ScriptTime::default().max,
                     busy_reply_threshold: None,
+                    is_standalone: false,
                     bloom_defaults: BloomDefaults::STANDARD,
                 }
             }

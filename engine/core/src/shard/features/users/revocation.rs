@@ -21,8 +21,8 @@ use crate::shard::transport::ConnectionId;
 /// nothing in that time. A stall, such as the longest script on a peer, then disconnects no client.
 const PUSH_HOLD_MAX: Duration = Duration::from_secs(3);
 
-const UNUSED_PASSWORD_WARNING: &str = "--requirepass has no effect, because the default user has \
-    `nopass` or its own passwords: `ACL SETUSER default requirepass` returns to it";
+const UNUSED_PASSWORD_WARNING: &str = "--requirepass has no effect on clients, because the default \
+    user has `nopass` or its own passwords: `ACL SETUSER default requirepass` returns to it";
 
 impl Clients {
     /// Copies the node's table and the state of its lease, if either has changed.

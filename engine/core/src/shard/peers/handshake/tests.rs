@@ -1,4 +1,4 @@
-use piccolo_gossip::Keys;
+use piccolo_gossip::{Keyring, Keys};
 use piccolo_ring::group::Lane;
 use piccolo_schema::arena::Arena;
 use piccolo_schema::ids::{ClusterId, NodeId};
@@ -23,10 +23,12 @@ fn now() -> Now {
 
 /// A shard in a cluster of two, with these keys.
 fn shard(me: NodeId, peer: NodeId, keys: Option<&str>) -> Shard {
+    shard_with(me, peer, Keyring::new(keys.map(|text| Keys::parse(text).unwrap())))
+}
+
+fn shard_with(me: NodeId, peer: NodeId, keyring: Keyring) -> Shard {
     let mut shard = single_shard(me, now());
-    if let Some(text) = keys {
-        shard.control(Control::Keys(Keys::parse(text).unwrap()));
-    }
+    shard.control(Control::Keys(keyring));
     shard.control(Control::Enter { cluster: ClusterId(7), create: false });
     let address = ([127, 0, 0, 1], 7380).into();
     let peers = vec![PeerView { id: peer, address }];
@@ -106,13 +108,47 @@ fn nodes_with_a_key_in_common_open_links() {
 #[test]
 fn nodes_without_a_common_key_open_no_link_and_log_why() {
     for (opener, host, why) in [
-        (Some(ONE), Some(OTHER), "has a different --cluster-key"),
-        (Some(ONE), None, "has no cluster key"),
-        (None, Some(ONE), "give this node --cluster-key"),
+        (Some(ONE), Some(OTHER), "has another secret"),
+        (Some(ONE), None, "has no secret"),
+        (None, Some(ONE), "requires a secret"),
     ] {
         let (open, warned) = open(opener, host);
         assert!(!open, "{opener:?} to {host:?}");
         assert!(warned.iter().any(|text| text.contains(why)), "{warned:?}");
+    }
+}
+
+/// Each node accepts `former`, or else no secret. Then both stop accepting that.
+#[test]
+fn only_links_with_the_new_secret_outlast_a_change() {
+    let [new, old, third] = [1, 2, 3].map(|byte| Some(Keys::from_bytes([byte; 16])));
+    let changing = |own: &Option<Keys>, former: &Option<Keys>| Keyring {
+        own: own.clone(),
+        former: former.clone(),
+        is_open: former.is_none(),
+    };
+    for former in [None, old] {
+        for (other, has_new_secret) in [
+            (changing(&new, &former), true),
+            (changing(&third, &former), false),
+            (Keyring::new(former.clone()), false),
+        ] {
+            for closing in [0, 1] {
+                let mut keyrings = [changing(&new, &former), other.clone()];
+                keyrings.rotate_left(closing);
+                let [of_a, of_b] = keyrings;
+                let (mut a, mut b) =
+                    (shard_with(OPENER, HOST, of_a), shard_with(HOST, OPENER, of_b));
+                let (outlink, inlink) = (connecting(&mut a)[0], b.accept_link());
+                relay(&mut a, outlink, &mut b, inlink);
+                assert!(a.env.peers.outbound_batch(HOST, Lane::Ordinary).is_some(), "{other:?}");
+                let (shard, link) = if closing == 0 { (&mut a, outlink) } else { (&mut b, inlink) };
+                shard.control(Control::Keys(Keyring::new(new.clone())));
+                let is_closed =
+                    std::iter::from_fn(|| shard.next_action()).any(|it| it == Action::Close(link));
+                assert_eq!(is_closed, !has_new_secret, "{other:?}, side {closing}");
+            }
+        }
     }
 }
 
@@ -173,7 +209,7 @@ fn a_replayed_handshake_opens_no_link() {
         rest = &rest[bytes..];
     }
     assert!(!welcome);
-    assert!(warnings([&mut a, &mut b]).iter().any(|text| text.contains("different --cluster-key")));
+    assert!(warnings([&mut a, &mut b]).iter().any(|text| text.contains("another secret")));
 }
 
 /// After a challenge, only the proof is accepted.

@@ -4,22 +4,14 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use super::{ConfigError, GivenSettings};
-
 const FILE_BYTES_MAX: usize = 4 << 10;
 
-/// The password of `--requirepass` or of `--requirepass-file`.
-pub(super) fn resolve(settings: &GivenSettings) -> Result<Option<String>, ConfigError> {
-    match (&settings.requirepass, &settings.password_file) {
-        (Some(_), Some(_)) => Err(ConfigError::TwoPasswords),
-        (None, Some(file)) => read(file)
-            .map(Some)
-            .map_err(|why| ConfigError::PasswordFile { file: file.clone(), why }),
-        (password, None) => Ok(password.clone()),
-    }
-}
-
-fn read(path: &Path) -> Result<String, String> {
+/// Reads the password in a file.
+///
+/// # Errors
+///
+/// A message that names the problem, and never contains a password.
+pub fn read(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
