@@ -1,15 +1,18 @@
 //! The command line of `piccolo`, and the commands that need a node's configuration or files.
 //!
 //! * [`dev`]: a local development cluster.
+//! * [`init`], [`certificate`]: the files of a production cluster.
 //! * [`backup`]: a verified copy of a data directory.
 //! * [`cluster_backup`]: the flags for the backup of a cluster.
 //!
 //! The commands that operate a running cluster are in [`piccolo_cli`].
 
 mod backup;
+mod certificate;
 mod cluster_backup;
 mod dev;
 mod help;
+mod init;
 mod node_config;
 mod redis_server;
 mod run;
@@ -43,6 +46,17 @@ pub use run::run;
 pub(crate) enum CommandLine {
     /// Run a node: create a cluster, or join one
     Serve(Box<ServeArguments>),
+    /// Write the secrets, certificates and settings of a new cluster
+    ///
+    /// The new folder has a subfolder each for the nodes, the REST gateway, backups and Prometheus.
+    /// Each role gets only the secrets that it needs. The folder must not exist.
+    ///
+    /// Example: piccolo init production db1,db2,db3 --max-memory 4g
+    Init(init::InitFlags),
+    /// Print a new certificate and key for a REST gateway, valid for a year
+    ///
+    /// Run it on a node of a cluster that `piccolo init` has set up.
+    Certificate(certificate::CertificateFlags),
     /// Run one node in place of redis-server, with its file and options
     #[command(override_help = redis_server::HELP)]
     RedisServer {

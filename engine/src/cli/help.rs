@@ -7,7 +7,7 @@ use clap::Command;
 /// The headings, each with its commands. A last group has all other commands.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Try it", &["dev", "call"]),
-    ("Run a node", &["serve", "redis-server"]),
+    ("Run a node", &["serve", "redis-server", "init", "certificate"]),
     ("Inspect a cluster", &["status", "top", "members", "ring", "locate"]),
     ("Change a cluster", &["config", "moves", "leave", "remove", "recover"]),
     ("Copy data", &["backup", "restore", "export", "import"]),
