@@ -26,6 +26,7 @@ impl Summary {
     /// Summarizes the `verdict` on a `reply`, which should have its forecast of survival.
     pub fn of(verdict: &Verdict, reply: &ClusterReply, members: &[DetailedMember]) -> Self {
         let mut details: Vec<String> = verdict.findings.iter().map(|it| it.text.clone()).collect();
+        details.retain(|text| !reply.warnings.contains(text));
         let is_ok = verdict.state == Grade::Ok;
         let has_lost_writes = !reply.service.lost_writes.is_empty();
         let mut clauses = Vec::new();
@@ -41,6 +42,7 @@ impl Summary {
         if verdict.state != Grade::Down {
             clauses.extend(lacking.into_iter().chain(zone_risk(reply, members)));
         }
+        clauses.extend(reply.warnings.iter().cloned());
         let headline = match clauses.join("; also, ") {
             text if text.is_empty() => "every key is served".into(),
             text if is_ok && !has_lost_writes => format!("every key is served, but {text}"),

@@ -158,7 +158,7 @@ impl SharedUsers {
             user.is_enabled() && user.passwords(&lock(&self.node_passwords)).accept(hash)
         };
         let user = table.user(name).filter(is_right).ok_or(LoginFault::WrongCredentials)?;
-        let config = piccolo_command::find(b"config").expect("CONFIG is a command");
+        let config = piccolo_command::find_full(b"config|set").expect("it is a command");
         user.check_command(config, b"set").or(Err(LoginFault::NoPermission))
     }
 

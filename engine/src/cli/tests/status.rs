@@ -105,6 +105,10 @@ fn the_first_line_names_the_risks_that_the_state_does_not_show() {
         "0 OK: every key is served, but the cluster would not survive a zone's loss"
     );
     assert_eq!(
+        first_line("abc", |_, it| it.warnings = vec!["any host can join".into()]),
+        "0 OK: every key is served, but any host can join"
+    );
+    assert_eq!(
         first_line("abc-", |_, _| {}),
         "0 OK: every key is served, but n3 has no --zone, while other nodes have one"
     );
