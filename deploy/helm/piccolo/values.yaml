@@ -13,7 +13,7 @@ replicas: 3
 cache: false
 
 # Nodes and gateways with different names refuse each other. To change it, first upgrade without a
-# name: docs/operations/separating-clusters.md.
+# name: docs/operations/security.md.
 clusterName: ""
 
 # The earlier release, 0.7.0, to which the nodes can return: docs/operations/upgrading.md.
