@@ -250,6 +250,11 @@ stage_rest() {
   pytest tests/suites/rest
 }
 
+stage access 6 nodes "tests/suites/access: what each port allows without a secret; piccolo init"
+folders tests/suites/access gossip cerializer/src/front/access.rs common/tls engine/src/admin
+folders engine/src/cli/init engine/core/src/shard/server_commands
+stage_access() { pytest tests/suites/access; }
+
 stage loadgen 8 nodes "loadgen's slow tests, the models of verify, and the reports in Chromium"
 folders tests/suites/loadgen tests/suites/browser loadgen
 stage_loadgen() {
@@ -276,7 +281,15 @@ stage_guide() {
   need_root
   need "$PICCOLO_REDIS_8" "$PICCOLO_VALKEY"
   pytest tests/suites/guide
-  if [ "$full" = yes ]; then "$PICCOLO_PYTHON" -m tests.suites.packaging.three_machines; fi
+}
+
+stage three-machines 6 nodes "the manual's cluster, until all machines are replaced (root)"
+folders tests/suites/packaging/three_machines.py docs/operations/three-machines.md deploy/systemd
+folders engine/src/cli/init engine/src/cli/init.rs deploy/prometheus
+stage_three_machines() {
+  need_root
+  need prometheus redis-cli curl ip "$PICCOLO_PYTHON"
+  "$PICCOLO_PYTHON" -m tests.suites.packaging.three_machines
 }
 
 stage follow 4 nodes "tests/suites/follow: import --follow and --verify from Redis and Valkey"
@@ -369,7 +382,7 @@ stage_upgrade() {
     PICCOLO_RELEASED=$(released_program "${release#*:}")
     export PICCOLO_RELEASED
     run_test system --ignored --nocapture --test-threads=1 upgrade::
-    pytest tests/suites/rest -k released
+    pytest tests/suites/rest tests/suites/access -k released
     python3 -m tests.suites.load.transactions --released "$PICCOLO_RELEASED" \
       --kills 0 --outages 0 --joins 0
     python3 -m tests.suites.load.mixed_cluster "$PICCOLO_RELEASED" --local-reads

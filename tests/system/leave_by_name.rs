@@ -73,6 +73,20 @@ fn the_manuals_spot_hook_leaves_only_after_the_notice() {
     assert_keys(&cluster.nodes[0], "v");
 }
 
+#[test]
+#[ignore = "needs curl and an optimized build"]
+fn the_manuals_spot_hook_retries_until_the_node_has_left() {
+    let mut cluster = Cluster::start("leave-spot-retry", 1, &["--replicas", "1"]);
+    let notice = Arc::new(Notice { status: 200.into(), polls: 0.into() });
+    let mut spot = hook(1, cluster.nodes[0].admin.0);
+    spot.env("NODE_NAME", "b").env("METADATA_URL", serve_metadata(notice));
+    let mut spot = Process::start("spot", spot, &cluster.folder);
+    spot.wait_for_output("piccolo members");
+    cluster.start_joining(&["--replicas", "1"]);
+    assert!(spot.wait(HANG_TIMEOUT).success(), "{}", spot.printed());
+    forget_left(&mut cluster, "b");
+}
+
 /// The asked node has next to no slots, so it has left long before the other one.
 #[test]
 #[ignore = "needs an optimized build"]

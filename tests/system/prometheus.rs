@@ -200,7 +200,7 @@ impl Prometheus {
         let mut config = fs::read_to_string(shipped()).expect("read the shipped file");
         if let Some(token) = token {
             config = config.replace("# authorization:", "authorization:");
-            config = config.replace("/etc/piccolo/admin.token", token);
+            config = config.replace("/etc/piccolo/monitoring.token", token);
         }
         for (shipped, admin) in SHIPPED_ADMIN_ADDRESSES.iter().zip(admins) {
             assert!(config.contains(shipped), "the shipped file does not name {shipped}");

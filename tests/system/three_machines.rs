@@ -1,6 +1,6 @@
-//! Starts and restarts nodes with the guide's three-machine configuration. Each machine is a
-//! network namespace with its own `/etc/hosts`, and a folder that acts as its root directory.
-//! `packaging/three_machines.py` runs the whole page.
+//! Starts and restarts nodes that have host names and `--expect`. Each machine is a network
+//! namespace with its own `/etc/hosts`, and a folder that acts as its root directory.
+//! `packaging/three_machines.py` runs the manual's page on `piccolo init`.
 
 use std::fs;
 use std::net::IpAddr;
@@ -14,7 +14,20 @@ use crate::harness::process::{folder, run, run_ok};
 use crate::harness::{Admin, Process, until};
 use crate::prometheus::Prometheus;
 
-const PAGE: &str = include_str!("../../docs/operations/three-machines.md");
+const CONFIGURATION_SCRIPT: &str = r#"
+umask 027
+mkdir -p etc/piccolo
+for file in password cluster.key admin.token; do openssl rand -hex 16 >etc/piccolo/$file; done
+cat >etc/piccolo.toml <<END
+join = ["db1:7380", "db2:7380", "db3:7380"]
+expect = 3
+data-dir = "var/lib/piccolo"
+requirepass-file = "etc/piccolo/password"
+cluster-key = "etc/piccolo/cluster.key"
+admin-token = "etc/piccolo/admin.token"
+admin-open-probes = true
+END
+"#;
 const NODES: [&str; 4] = ["db1", "db2", "db3", "db4"];
 /// The index of the operator's machine, which also runs Prometheus.
 const OPERATOR: usize = NODES.len();
@@ -139,17 +152,6 @@ fn status_is_degraded_when_machines_have_created_separate_clusters() {
     assert!(!output.contains("another cluster"), "{output}");
 }
 
-/// The page's commands that write the configuration, with paths relative to a machine's folder, and
-/// without TLS and the settings of a single machine.
-fn configuration_script() -> String {
-    let section = PAGE.split_once("## Write the configuration\n\n```sh\n").unwrap().1;
-    let lines = section.split_once("```").unwrap().0.split_inclusive('\n');
-    let is_omitted =
-        |line: &str| ["host", "advertise-", "tls-"].iter().any(|it| line.starts_with(it));
-    let script: String = lines.filter(|line| !is_omitted(line)).collect();
-    script.replace("/etc/", "etc/").replace("/var/", "var/")
-}
-
 fn serve_command(at: usize) -> String {
     format!("piccolo serve --config etc/piccolo.toml --host {}", NODES[at])
 }
@@ -164,7 +166,7 @@ fn wait_until_all_print(nodes: &[Process], text: &str) {
     }
 }
 
-/// Machines that have the page's configuration files, and resolve no host names yet.
+/// Machines that have the configuration files, and resolve no host names yet.
 struct Site {
     network: Network,
     roots: Vec<PathBuf>,
@@ -173,8 +175,7 @@ struct Site {
 impl Site {
     fn new() -> Self {
         let roots: Vec<_> = (0..=OPERATOR).map(|_| folder("machine")).collect();
-        let settings = configuration_script();
-        run_ok(Command::new("sh").args(["-ec", &settings]).current_dir(&roots[0]));
+        run_ok(Command::new("sh").args(["-ec", CONFIGURATION_SCRIPT]).current_dir(&roots[0]));
         fs::write(roots[0].join("etc/hosts"), "").unwrap();
         fs::write(roots[0].join("etc/nsswitch.conf"), "hosts: files\n").unwrap();
         for root in &roots[1..] {

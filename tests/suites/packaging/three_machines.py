@@ -1,7 +1,8 @@
-"""Types the commands of three-machines.md, and connects every kind of client to that
-cluster, whose certificate has only DNS names. Needs root, and the Python that has redis-py.
+"""Types the commands of three-machines.md, and then replaces all three machines. Needs root,
+Prometheus, and the Python that has redis-py.
 
-Each machine has its own network, /etc and /var. Scripts stand in for ssh and systemctl.
+Each machine has its own name, network, /etc, /var, /run and home. Scripts stand in for ssh, scp and
+systemctl, and /etc/hosts for DNS.
 
   python3 -m tests.suites.packaging.three_machines
 """
@@ -24,28 +25,42 @@ from tests.suites.packaging import units
 from tests.suites.packaging.installed import RECORDED, by_hand
 from tests.suites.packaging.system_folder import ISOLATED, attempt, enter, is_isolated, shell
 
-PAGE = (ROOT / "docs/operations/three-machines.md").read_text()
-ADDRESSES = {f"db{number}": f"10.0.0.{number}" for number in range(1, 5)}
-CA = "--tls-ca /etc/piccolo/ca.crt"
-PASSWORD = "$(cat admin.password)"
+PAGES = "".join(
+    (ROOT / f"docs/operations/{name}.md").read_text()
+    for name in ("three-machines", "autoscaling", "tls")
+)
+GATEWAY = "api.example"
+ADDRESSES = {GATEWAY: "10.0.0.8"} | {f"db{number}": f"10.0.0.{number}" for number in range(1, 7)}
+REPLACEMENTS = {"db1": ("db4", "a"), "db2": ("db5", "b"), "db3": ("db6", "c")}
 KEYS = [f"shop:{number}" for number in range(50)]
+CA = "--tls-ca production/ca.crt"
 
 SSH = """
-machine=$(cat /run/$1.pid); shift
-exec nsenter --target $machine --mount --net --root --wd env -i PATH=$PATH bash -ec "$*"
+machine=$(cat /lab/$1.pid); shift
+exec nsenter --target $machine --mount --net --uts --root --wd env -i PATH=$PATH bash -ec "$*"
+"""
+SCP = """
+cp "$1" "$2" "/${3%:}/home/"
 """
 SYSTEMCTL = """
 case "$*" in
   "enable --now "*.timer) test -f /etc/systemd/system/$3 ;;
-  "enable --now "*) sh -e /run/$3.service >>/var/log/$3 2>&1 & echo $! >/var/$3.pid ;;
-  "start "*) sh -e /run/$2.service ;;
+  "enable "*) test -f /etc/systemd/system/$2.service ;;
+  daemon-reload) ;;
+  "restart "*)
+    while ! systemctl is-failed --quiet $2; do kill $(cat /run/$2.pid); sleep 0.5; done
+    variables=$(cat /run/systemd/system/$2.service.d/* 2>/dev/null | sed -n 's/^Environment=//p')
+    env $variables sh -e /lab/$2.service >>/var/log/$2 2>&1 &
+    echo $! >/run/$2.pid ;;
+  "is-failed --quiet "*) ! grep -qs '^State:.[^Z]' /proc/$(cat /run/$3.pid 2>&-)/status ;;
+  "start "*) sh -e /lab/$2.service ;;
   *) exit 1 ;;
 esac
 """
 
 
 def example(containing: str) -> str:
-    [block] = [it for it in re.findall(r"```\w+\n(.*?)```", PAGE, re.S) if containing in it]
+    [block] = [it for it in re.findall(r"```\w+\n(.*?)```", PAGES, re.S) if containing in it]
     return block
 
 
@@ -53,8 +68,13 @@ def at(machine: str, script: str) -> str:
     return f"ssh {machine} {shlex.quote(script)}"
 
 
-def eventually(script: str, text: str) -> str:
-    """Repeats a script on db1 until it succeeds and prints the text."""
+def typed(script: str) -> str:
+    """Runs a script in the operator's shell, which has the folder of `piccolo init`."""
+    return shell(at("db1", script))
+
+
+def eventually(script: str, text: str = "") -> str:
+    """Repeats a script in the operator's shell until it succeeds and prints the text."""
     runs = []
 
     def is_printed() -> bool:
@@ -71,48 +91,63 @@ def install() -> None:
     # redis-py imports some modules only when it connects.
     kept = {it: it for it in ("/etc/ssl", *map(sysconfig.get_path, ("stdlib", "purelib")))}
     enter({"/target/release": PICCOLO.parent, "/deploy": ROOT / "deploy", **kept})
-    shell(f"{steps}install target/release/loadgen /usr/local/bin/")
+    shell(f"{steps}install target/release/loadgen /usr/local/bin/; mkdir /lab")
     for unit in Path("/etc/systemd/system").glob("*.service"):
-        Path("/run", unit.name).write_text(units.script(unit))
-    for name, script in {"ssh": SSH, "systemctl": SYSTEMCTL}.items():
+        Path("/lab", unit.name).write_text(units.script(unit))
+    for name, script in {"ssh": SSH, "scp": SCP, "systemctl": SYSTEMCTL}.items():
         Path("/usr/local/bin", name).write_text(f"#!/bin/sh{script}")
         Path("/usr/local/bin", name).chmod(0o755)
 
 
 def create_machines() -> None:
     shell("ip link add lan type bridge; ip address add 10.0.0.9/24 dev lan; ip link set lan up")
-    for name, address in ADDRESSES.items():
-        shell(f"echo {address} {name} >>/etc/hosts")
+    shell("echo multi on >/etc/host.conf")
     for name, address in ADDRESSES.items():
         boot = f"""
-            mkdir /{name}; cp -a /etc /var /{name}
-            mount --bind /{name}/etc /etc; mount --bind /{name}/var /var
-            sed -i s/{address}/127.0.1.1/ /etc/hosts  # As Debian's installer writes it.
+            mkdir -p /{name}/home /{name}/run/systemd/system; cp -a /etc /var /{name}
+            for folder in etc var run; do mount --bind /{name}/$folder /$folder; done
+            hostname {name}; cd /{name}/home
             ip link add eth0 type veth peer {name} netns 1
             ip address add {address}/24 dev eth0; ip link set eth0 up; ip link set lo up
             sleep infinity >&- 2>&- &
-            echo $! >/run/{name}.pid
+            echo $! >/lab/{name}.pid
         """
-        shell(f"unshare --mount --net sh -ec {shlex.quote(boot)}; ip link set {name} master lan up")
+        shell(f"unshare --mount --net --uts sh -ec {shlex.quote(boot)}")
+        shell(f"ip link set {name} master lan up")
+
+
+def publish(nodes: list[str]) -> None:
+    """Points the cluster's name at these machines. No node's own name resolves elsewhere."""
+    records = [f"{ADDRESSES[name]} db.example" for name in nodes]
+    common = "\n".join(["127.0.0.1 localhost", f"{ADDRESSES[GATEWAY]} {GATEWAY}", *records, ""])
+    Path("/etc/hosts").write_text(common)
+    for name in ADDRESSES:
+        # As Debian's installer writes it.
+        Path(f"/{name}/etc/hosts").write_text(f"{common}127.0.1.1 {name.split('.')[0]}\n")
+
+
+def assert_all_is_well(machine: str, count: int) -> None:
+    status = eventually(at(machine, example("piccolo status --check --wait 120")), f"{count} alive")
+    assert "all is well" in status and "warning" not in status, status
 
 
 def set_up_cluster() -> None:
-    steps = ("umask", "CN=piccolo-ca", "subjectAltName", "for node in")
-    shell(at("db1", "".join(map(example, steps))))
-    for name in ("db1", "db2", "db3"):
-        shell(at(name, example("--now piccolo\n")))
-    eventually(example("piccolo status"), "members  3 alive")
-    status = shell(at("db1", "piccolo status -o json --config /etc/piccolo.toml"))
-    assert not json.loads(status).get("security_warnings"), status
-    assert shell(at("db1", example("ACL SETUSER"))).split() == ["OK"] * 5
+    publish(["db1", "db2", "db3"])
+    for step in ("piccolo init", "for machine in", "--bootstrap\n"):
+        typed(example(step))
+    assert_all_is_well("db1", 3)
+    assert typed(example("ACL SETUSER")) == "OK"
+    typed(example("gateway/install"))
+    eventually(example("-X PUT -d hello"))
+    assert "warning" not in typed(example("backup/install"))
+    # On the host, which outlasts the machines.
+    shell(f"cd /db1/home; {example('prometheus --config').strip()} >/var/log/prometheus 2>&1 &")
 
 
 def connect_clients() -> list[Any]:
-    shell("mkdir /etc/piccolo; cp /db1/etc/piccolo/ca.crt /etc/piccolo")
+    os.chdir("/db1/home")
     page: dict[str, Any] = {}
     exec(example("import redis"), page)
-    with pytest.raises(redis.ConnectionError, match="IP address mismatch"):
-        redis.Redis(ADDRESSES["db1"], 7379, retry=None, **page["login"]).ping()
     with pytest.raises(redis.exceptions.NoPermissionError):
         page["plain"].flushall()
     return [page[name] for name in ("plain", "cluster", "sentinel")]
@@ -126,39 +161,84 @@ def reaches_all_keys(client: Any) -> bool:
         return False
 
 
-def check_own_programs() -> None:
-    """Each gets one name, and discovers the other nodes."""
-    gateway = f"cerializer --nodes db2:7379 --node-user admin --node-password {PASSWORD} {CA}"
-    shell(at("db1", f"{gateway} >/var/log/cerializer 2>&1 &"))
-    eventually(f"curl -sf 127.0.0.1:8080/v1/kv/{KEYS[0]}", KEYS[0])
-    values = shell(at("db1", f"curl -sf '127.0.0.1:8080/v1/kv/{{{','.join(KEYS)}}}'"))
+def check_gateway() -> None:
+    curl = "curl -sf --cacert production/ca.crt --oauth2-bearer $(cat production/gateway.token)"
+    eventually(f"{curl} https://{GATEWAY}:8080/v1/kv/greeting", "hello")
+    values = typed(f"{curl} 'https://{GATEWAY}:8080/v1/kv/{{{','.join(KEYS)}}}'")
     assert all(key in values for key in KEYS), values
-    assert "TLS" not in shell("grep -v INFO /db1/var/log/cerializer || true")
-    for target in ("rediss://db2:7379", "rediss+cluster://db2:7382", "capnps://db2:7379"):
-        shell(at("db1", f"loadgen run {target} -n 200 -c 2 --user admin -a {PASSWORD} {CA}"))
+
+
+def check_loadgen() -> None:
+    login = f"-a $(cat production/node/password) {CA}"
+    for scheme, port in {"rediss": 7379, "rediss+cluster": 7382, "capnps": 7379}.items():
+        typed(f"loadgen run {scheme}://db.example:{port} -n 200 -c 2 --errors-max 0 {login}")
 
 
 def check_commands_at_an_ip_address() -> None:
-    by_address = f"piccolo status --admin-token /etc/piccolo/admin.token {CA}"
+    token = "production/node/admin.token"
+    by_address = f"piccolo status --admin 127.0.0.2:7381 --admin-token {token} {CA}"
     for flag in ("", "--tls-server-name other"):
-        assert "not for 127.0.0.1" in attempt(at("db1", f"{by_address} {flag}")).stdout
+        assert "not for 127.0.0.2" in attempt(at("db1", f"{by_address} {flag}")).stdout
     assert attempt(at("db1", f"{by_address} --tls-server-name db1:7381")).returncode == 2
-    shell(at("db1", f"{by_address} --tls-server-name db1"))
-    shell(at("db1", "piccolo status --config <(grep -v ^host /etc/piccolo.toml)"))
+    typed(f"{by_address} --tls-server-name db.example")
 
 
-def add_node() -> None:
-    issue = example("subjectAltName").replace("DNS:db3", "DNS:db3,DNS:db4")
-    shell(at("db1", issue + example("for node in").replace("db2 db3", "db4")))
-    shell(at("db4", example("--now piccolo\n")))
-    eventually(example("piccolo status"), "members  4 alive")
+def check_empty_first_machine() -> None:
+    """The machine that has created the cluster creates none after the loss of its disk."""
+    shell(at("db1", "kill -KILL $(cat /run/piccolo.pid); rm -r /var/lib/piccolo"))
+    shell(at("db1", "systemctl restart piccolo"))
+    assert_all_is_well("db1", 3)
+
+
+def replace_machines(clients: list[Any]) -> None:
+    nodes = list(REPLACEMENTS)
+    hook = example("give the names of the nodes")
+    variables = (
+        "ADMIN_ADDRESS=db.example:7381 PICCOLO_ADMIN_TOKEN=production/node/admin.token "
+        "PICCOLO_TLS_CA=production/ca.crt"
+    )
+    for old, (new, zone) in REPLACEMENTS.items():
+        nodes.append(new)
+        publish(nodes)
+        typed(example("db4 node/install").replace("db4", new).replace("zone a", f"zone {zone}"))
+        assert_all_is_well(new, 4)
+        typed(f"{variables} sh -c {shlex.quote(hook)} hook {old}")
+        nodes.remove(old)
+        publish(nodes)
+        assert_all_is_well(new, 3)
+        assert until(PATIENCE, lambda: all(map(reaches_all_keys, clients)))
+
+
+def check_prometheus() -> None:
+    def ask(path: str) -> Any:
+        return json.loads(shell(f"curl -sf 127.0.0.1:9090/api/v1/{path}"))["data"]
+
+    def targets() -> dict[str, str]:
+        return {it["labels"]["instance"]: it["health"] for it in ask("targets")["activeTargets"]}
+
+    def evaluations() -> list[str]:
+        return [group["lastEvaluation"] for group in ask("rules")["groups"]]
+
+    expected = dict.fromkeys([f"{GATEWAY}:8080", "db4", "db5", "db6"], "up")
+    assert until(2 * PATIENCE, lambda: targets() == expected), targets()
+    earlier = evaluations()
+    assert until(2 * PATIENCE, lambda: not set(earlier) & set(evaluations()))
+    assert until(2 * PATIENCE, lambda: not ask("alerts")["alerts"]), ask("alerts")
+    past = ask("query --data-urlencode 'query=last_over_time(ALERTS[1h])'")["result"]
+    assert all(it["metric"]["alertstate"] == "pending" for it in past), past
 
 
 def check_backups() -> None:
-    output = shell(at("db1", example("BACKUP_LOCATION")))
-    assert "warning" not in output, output
-    shell(at("db1", "systemctl enable --now piccolo-recorder"))
-    eventually("piccolo restore /var/lib/piccolo-backup/ --list", RECORDED)
+    shell(at(GATEWAY, "systemctl start piccolo-backup; systemctl restart piccolo-recorder"))
+    eventually(at(GATEWAY, "piccolo restore /var/lib/piccolo-backup/ --list"), RECORDED)
+
+
+def check_gateway_certificate() -> None:
+    served = f"openssl s_client -connect {GATEWAY}:8080 </dev/null 2>&- | openssl x509 -serial"
+    former = typed(served)
+    shell(at("db4", example("piccolo certificate")))
+    assert until(PATIENCE, lambda: typed(served) != former)
+    check_gateway()
 
 
 def main() -> None:
@@ -166,18 +246,24 @@ def main() -> None:
     create_machines()
     try:
         set_up_cluster()
-        plain, cluster, sentinel = connect_clients()
-        assert all(map(reaches_all_keys, (plain, cluster, sentinel)))
-        check_own_programs()
+        clients = connect_clients()
+        assert all(map(reaches_all_keys, clients))
+        check_gateway()
         check_commands_at_an_ip_address()
-        add_node()
-        assert reaches_all_keys(cluster), "it follows MOVED to the new node"
-        master, _ = sentinel.connection_pool.get_master_address()
-        shell(at(master, "kill -KILL $(cat /var/piccolo.pid)"))
-        assert until(PATIENCE, lambda: reaches_all_keys(sentinel) and reaches_all_keys(cluster))
+        check_empty_first_machine()
+        replace_machines(clients)
+        check_gateway_certificate()
+        shell(at(GATEWAY, "systemctl restart cerializer"))
+        check_gateway()
+        check_loadgen()
         check_backups()
+        check_prometheus()
+        master, _ = clients[2].connection_pool.get_master_address()
+        [machine] = [name for name, address in ADDRESSES.items() if address == master]
+        shell(at(machine, "kill -KILL $(cat /run/piccolo.pid)"))
+        assert until(PATIENCE, lambda: all(map(reaches_all_keys, clients)))
     except Exception:
-        print(attempt("tail /db*/var/log/*").stdout)
+        print(attempt("tail /*/var/log/* /var/log/*").stdout)
         raise
 
 
