@@ -119,7 +119,7 @@ def test_a_change_counts_before_its_commit_unless_the_range_ends_earlier():
 def test_the_default_base_is_100_commits_back_or_else_before_the_first():
     for _ in range(99):
         commit()
-    assert stages_run_by("tests/run --changed") == "manual tool gateway"
+    assert sorted(stages_run_by("tests/run --changed").split()) == ["gateway", "manual", "tool"]
     commit("tool")
     assert stages_run_by("tests/run --changed") == "tool"
 

@@ -168,7 +168,10 @@ def test_no_message_is_missed_without_a_reset(rest: Gateway, members: list[Node]
 
 
 def test_without_a_node_streams_end_with_a_problem_and_work_again_later() -> None:
-    with cluster(1, "--requirepass=word") as (node,), Gateway(node, "--node-password=word") as rest:
+    with (
+        cluster(1, "--requirepass=word") as (node,),
+        Gateway(node, "--node-password=word", token="t") as rest,
+    ):
         with subscribed(rest, "name=a") as events:
             node.kill()
             assert rest.ask("GET", "/v1/channels?name=b").status == 503

@@ -120,5 +120,8 @@ def test_a_pipeline_that_is_long_both_ways_gets_through(rest):
 
 
 def test_the_password_of_the_nodes_is_said():
-    with cluster(1, "--requirepass=a b") as (node,), Gateway(node, "--node-password=a b") as rest:
-        assert Redis(rest.url, "any").incr("n") == 1
+    with (
+        cluster(1, "--requirepass=a b") as (node,),
+        Gateway(node, "--node-password=a b", token="t") as rest,
+    ):
+        assert Redis(rest.url, "t").incr("n") == 1

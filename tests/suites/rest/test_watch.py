@@ -123,7 +123,10 @@ def test_only_the_read_token_may_stand_in_the_url_and_only_here(node):
 
 def test_all_shards_of_a_node_with_a_password_tell_what_they_evict():
     flags = ["--shards=3", "--pin=off", "--requirepass=word", "--evict=allkeys-lru"]
-    with nodes.cluster(PICCOLO, 1, flags) as (node,), Gateway(node, "--node-password=word") as rest:
+    with (
+        nodes.cluster(PICCOLO, 1, flags) as (node,),
+        Gateway(node, "--node-password=word", token="t") as rest,
+    ):
         redis, keys = node.connect(), [f"k{number}" for number in range(100)]
         with watching(rest) as events:
             redis.call_all([("AUTH", "word"), *(("SET", key, "v") for key in keys)])

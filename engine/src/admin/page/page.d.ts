@@ -18,7 +18,7 @@ type PlainId =
   | "asked" | "cluster" | "consequence" | "databases" | "disk" | "events" | "failure" | "findings"
   | "latency" | "located" | "members" | "moves" | "no" | "origin" | "pause" | "rate" | "refusal"
   | "slowlog" | "state" | "totals" | "verdict" | "yes" | "errors" | "evictions" | "hits" | "hot"
-  | "hot-slots" | "survival" | "local" | "egress";
+  | "hot-slots" | "survival" | "local" | "egress" | "credentials";
 
 type Attributes = Record<string, string | number | boolean>;
 
