@@ -113,7 +113,11 @@ pub(crate) fn run_node_reporting(
     }
     startup.shard_counters[0].users().settings.publish_zone(&config.zone);
     let path = startup.directory.as_ref().map(|directory| &*directory.settings.path);
+    startup.shard_counters[0].users().await_members();
     let user_files = user_files::start(startup.shard_counters[0].users(), path, &config)?;
+    // The admin port checks logins before the shards exist.
+    let password = config.requirepass.as_deref().map(str::as_bytes);
+    startup.shard_counters[0].users().set_node_password(password, config.needs_password());
     let admin = startup.start_admin(&config, admin_listener)?;
     let (mut reactor, workers) =
         startup.start_threads(&config, sockets, &admin, default_directory.clone())?;

@@ -56,6 +56,8 @@ const FOREIGN_MEMBERSHIP_CLAIM_TTL: Duration = Duration::from_secs(5);
 /// What this node knows about other clusters.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterConflicts {
+    /// The sender and time of the last unsigned datagram for a member of another cluster.
+    pub(crate) unsigned_claim: Option<(SocketAddr, Moment)>,
     /// Our members whose names now run in another cluster.
     members_in_other_clusters: BTreeMap<String, OtherClusterSighting>,
     /// By the name of a live member: the addresses of other clusters' nodes that have the same

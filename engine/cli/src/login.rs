@@ -23,6 +23,14 @@ pub(crate) struct LoginFlags {
 }
 
 impl LoginFlags {
+    /// For a command that lacks these flags.
+    pub(crate) fn from_environment() -> Self {
+        let [requirepass, requirepass_file, admin_user] =
+            ["PICCOLO_REQUIREPASS", "PICCOLO_REQUIREPASS_FILE", "PICCOLO_ADMIN_USER"]
+                .map(|name| std::env::var(name).ok());
+        Self { requirepass, requirepass_file, admin_user }
+    }
+
     /// The value of an `Authorization` header. The file is read only now, because few users may
     /// read it, and most commands change nothing.
     pub(crate) fn authorization(&self) -> Result<Option<String>, CliError> {

@@ -101,6 +101,12 @@ impl Nodes {
         Self { tls: TlsFlags::trusting(ca), ..self }
     }
 
+    /// These nodes, with the login for changes that the environment has.
+    #[must_use]
+    pub fn with_inherited_login(self) -> Self {
+        Self { login: LoginFlags::from_environment(), ..self }
+    }
+
     /// The node at an address that the current node has named. It gets no token.
     pub(super) fn discovered(&self, address: &str) -> Self {
         let (scheme, seed) = self.current_scheme_and_address();

@@ -61,6 +61,7 @@ pub struct SharedUsers {
     node_passwords: Mutex<Passwords>,
     /// The first `node_passwords`, with which further nodes are probably started too.
     startup_passwords: OnceLock<Passwords>,
+    proposed_password: Mutex<Option<Vec<u8>>>,
     /// The default user's passwords in the last replaced table without `nopass`. An idle shard may
     /// never have seen that table.
     former_passwords: Mutex<Passwords>,
@@ -105,6 +106,7 @@ impl Default for SharedUsers {
             confirmed_until: Moment::NEVER.0.into(),
             node_passwords: Mutex::default(),
             startup_passwords: OnceLock::new(),
+            proposed_password: Mutex::default(),
             former_passwords: Passwords::Any.into(),
             is_protected: false.into(),
             password_pair: OnceLock::new(),
@@ -212,15 +214,45 @@ impl SharedUsers {
     }
 
     /// What a node accepts if its `requirepass` is `password`.
-    pub(crate) fn passwords_for(&self, password: &[u8]) -> Passwords {
+    fn passwords_for(&self, password: &[u8]) -> Passwords {
         let hash = Sha256::of(password);
         let pair = self.password_pair.get().filter(|[first, _]| *first == hash);
         Passwords::Only(pair.map_or_else(|| vec![hash], Vec::from))
     }
 
-    pub(crate) fn set_node_passwords(&self, passwords: &Passwords) {
+    /// Sets `requirepass`, and returns the passwords that it stands for. A node that `is_open` to
+    /// other machines may have an ACL file instead, and then admits no default user whom that file
+    /// does not define.
+    pub fn set_node_password(&self, password: Option<&[u8]>, is_open: bool) -> Passwords {
+        let passwords = match password {
+            Some(password) => self.passwords_for(password),
+            None if is_open && self.acl_file().is_some() => Passwords::NONE,
+            None => Passwords::Any,
+        };
         self.startup_passwords.get_or_init(|| passwords.clone());
-        lock(&self.node_passwords).clone_from(passwords);
+        lock(&self.node_passwords).clone_from(&passwords);
+        passwords
+    }
+
+    /// Keeps the shards from serving or changing the users until the node knows its members. Call
+    /// it before they start, or they take the node for a cluster, and load its ACL file into that.
+    pub fn await_members(&self) {
+        self.with_replica(Replica::await_members);
+    }
+
+    /// Remembers the `requirepass` that a client asks the cluster for, which is empty for none.
+    pub(crate) fn set_proposed_password(&self, password: &[u8]) {
+        *lock(&self.proposed_password) = Some(password.to_vec());
+    }
+
+    /// That password, as long as it is the default user's. The users have only its hash.
+    pub(crate) fn confirmed_password(&self) -> Option<Vec<u8>> {
+        let (table, password) = (self.current(), lock(&self.proposed_password).clone()?);
+        let hash = (!password.is_empty()).then(|| Sha256::of(&password));
+        let user = table.user(DEFAULT_USER)?;
+        let of_node = lock(&self.node_passwords);
+        let accepted = user.passwords(&of_node);
+        (accepted.accept(hash) && accepted.accept(None) == hash.is_none()).then_some(password)
     }
 
     /// The passwords that this node compares with those of other nodes.

@@ -41,22 +41,27 @@ pub(crate) fn run(flags: &InitFlags, out: &mut dyn Write) -> Result<(), CliError
     let failed = |error| CliError::System { what: "write the cluster's files", error };
     let files = plan.files(|| format!("{:032x}", random_u128())).map_err(failed)?;
     write_folder(folder, &files).map_err(|error| {
-        let advice =
-            if error.kind() == io::ErrorKind::AlreadyExists { "; choose another name" } else { "" };
+        let advice = match error.kind() {
+            io::ErrorKind::AlreadyExists => "; use its files, or delete it if no node uses them",
+            _ => "",
+        };
         failed(io::Error::new(error.kind(), format!("{}: {error}{advice}", folder.display())))
     })?;
     let folder = folder.display().to_string();
     let folder = quoted(folder.trim_end_matches('/'));
+    let hosts = hosts.iter().map(Host::to_string).collect::<Vec<_>>().join(", ");
     writeln!(
         out,
-        "{folder} has the cluster's secrets: keep it private. Copy each subfolder only to the \
+        "The cluster is called {}, and its nodes will be at {hosts}.\n\n\
+         {folder} has the cluster's secrets: keep it private. Copy each subfolder only to the \
          machines\nof its role, and run there as root:\n\n  \
          node/install --bootstrap    on the first node, which creates the cluster\n  \
          node/install                on every other node\n  \
          gateway/install             for REST; its clients send {folder}/gateway.token\n  \
          backup/install              for a backup every six hours\n  \
          prometheus --config.file=prometheus/prometheus.yml\n\n\
-         Clients verify the nodes with {folder}/ca.crt. The user default has {folder}/node/password."
+         Clients verify the nodes with {folder}/ca.crt. The user default has {folder}/node/password.",
+        plan.cluster_name
     )
     .map_err(CliError::Output)
 }

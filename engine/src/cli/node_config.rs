@@ -26,9 +26,12 @@ pub(crate) fn parse_arguments(mut words: Vec<OsString>) -> Result<ArgMatches, cl
     let Some((command, given, path)) = find_flag(&root, &matches) else { return Ok(matches) };
     let settings = file::read_given(path)
         .map_err(|error| clap::Error::raw(ErrorKind::ValueValidation, error))?;
-    // The addresses of `leave ADDR...` replace that of the file, but keep its scheme.
+    // The addresses of `leave ADDR...` replace that of the file, but keep its scheme. Names do not.
     let leavers = given.try_get_many::<String>("nodes").ok().flatten();
-    let leavers: Vec<&String> = leavers.into_iter().flatten().collect();
+    let mut leavers: Vec<&String> = leavers.into_iter().flatten().collect();
+    if !leavers.iter().all(|it| it.contains(':')) {
+        leavers.clear();
+    }
     for word in &mut words {
         if settings.has_certificate()
             && let Some(address) =
@@ -153,6 +156,18 @@ mod tests {
             assert!(!given.contains_id("addresses"));
             assert_eq!(given.get_one::<String>("nodes").unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn the_names_of_leave_go_to_the_node_of_the_file() {
+        let path = std::env::temp_dir().join(format!("piccolo-name-{}.toml", std::process::id()));
+        std::fs::write(&path, "tls-cert = 'cert.pem'\nadmin = '127.0.0.1:9'").unwrap();
+        let words = ["piccolo", "leave", "db4", "--config", path.to_str().unwrap()];
+        let matches = parse_arguments(words.map(OsString::from).to_vec()).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        let given = matches.subcommand().unwrap().1;
+        assert_eq!(given.get_one::<String>("addresses").unwrap(), "https://127.0.0.1:9");
+        assert_eq!(given.get_one::<String>("nodes").unwrap(), "db4");
     }
 
     #[test]

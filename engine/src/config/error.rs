@@ -116,7 +116,7 @@ pub(crate) enum ConfigError {
     #[error("--bootstrap requires --join, and replaces --expect")]
     BootstrapWithoutJoin,
     /// `--host auto` on a machine without a suitable route.
-    #[error("--host auto: no route leads to --join: set up the network, or name this machine")]
+    #[error("--host auto: no name in --join resolves to an address with a route: check DNS")]
     NoRoute,
     /// `--standalone` with a flag that only the member of a cluster can use.
     #[error("--standalone and --{0} are mutually exclusive: remove one")]

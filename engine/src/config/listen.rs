@@ -92,6 +92,12 @@ impl GivenSettings {
 }
 
 impl ServeConfig {
+    /// Whether other machines reach a client port. With `--protected-mode`, Redis' rules replace
+    /// the need for a password.
+    pub(crate) fn needs_password(&self) -> bool {
+        self.is_open() && self.given.protected_mode.is_none()
+    }
+
     /// The addresses of `--listen`, or else that of `--client`.
     pub(crate) fn client_ports(&self) -> Vec<ClientPort> {
         if self.given.listen.is_some() {

@@ -78,8 +78,7 @@ impl ShardFactory<'_> {
             keys: cluster_keys.cloned(),
             listeners: ListenerSettings {
                 clients_max: config.clients_max,
-                // With `--protected-mode`, Redis' rules replace the need for a password.
-                open: config.is_open() && given.protected_mode.is_none(),
+                open: config.needs_password(),
             },
             client_host: config.advertised_hosts.client.clone(),
             cluster_host: config.advertised_hosts.cluster_client.clone(),

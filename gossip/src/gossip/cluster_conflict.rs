@@ -52,7 +52,7 @@ impl Gossip {
     }
 
     /// Whether the sender lists this node, or the previous node at our address, as its member.
-    fn is_listed_by_sender(&self, to: NodeId, updates: &[Member]) -> bool {
+    pub(super) fn is_listed_by_sender(&self, to: NodeId, updates: &[Member]) -> bool {
         let counts =
             |update: &Member| update.state != State::Left && self.is_own_name(&update.name);
         to.is_some() || updates.iter().any(counts)

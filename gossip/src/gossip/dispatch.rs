@@ -37,9 +37,10 @@ impl Gossip {
         if bytes > bytes_max {
             return Err(Reject::TooLong { bytes, bytes_max });
         }
-        let Opened { payload, sequence, signature } = self.authenticator.open(datagram)?;
+        let Opened { payload, sequence, signature, has_signing_key } =
+            self.authenticator.open(datagram)?;
         let message = self.resolve_short_heartbeat(decode(&payload).map_err(Reject::Malformed)?)?;
-        if signature == Signature::Own {
+        if has_signing_key {
             self.authenticator.add_key_holder(message.from);
         }
         Ok(Verified { message, signature, sequence })

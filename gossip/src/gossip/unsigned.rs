@@ -5,6 +5,7 @@
 //! [check](crate::seed_checks).
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
@@ -22,6 +23,9 @@ use crate::seed_checks::CheckOutcome;
 
 /// The sender's name in the joins of a check. A seed compares no passwords for a member's name.
 const CHECK_NAME: &str = "(password-check)";
+
+/// A cluster contacts its dead members more often than this.
+const UNSIGNED_CLAIM_LIFETIME: Duration = Duration::from_mins(1);
 
 impl Gossip {
     /// Handles a datagram that none of this node's keys opens.
@@ -41,8 +45,19 @@ impl Gossip {
         } else if is_seeking && self.seeds.contains(&from) {
             self.handle_unsigned_seed(now, from, &message)
         } else {
+            let is_foreign = self.cluster.is_some() && message.cluster != self.cluster;
+            if is_foreign && self.is_listed_by_sender(message.to, &message.updates) {
+                self.conflicts.unsigned_claim = Some((from, now));
+            }
             Err(AuthFault::Key.into())
         }
+    }
+
+    /// A member of another cluster that signs nothing, and has lately taken this node for one of
+    /// its own. Any host can say so, and so this node does not stop.
+    pub fn unsigned_claimant(&self, now: Moment) -> Option<SocketAddr> {
+        let (by, at) = self.conflicts.unsigned_claim?;
+        (now.since(at) < UNSIGNED_CLAIM_LIFETIME).then_some(by)
     }
 
     /// Runs with the join attempts of a new node that no seed has answered: asks for seeds that

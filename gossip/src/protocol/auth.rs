@@ -206,6 +206,8 @@ pub(crate) struct Opened<'a> {
     pub(crate) payload: Cow<'a, [u8]>,
     pub(crate) sequence: u64,
     pub(crate) signature: Signature,
+    /// Whether the sender can read what this node signs.
+    pub(crate) has_signing_key: bool,
 }
 
 /// Encrypts outgoing datagrams and decrypts incoming ones, if there are keys.
@@ -214,7 +216,7 @@ pub(crate) struct Authenticator {
     keyring: Keyring,
     /// One for each key, in the order of [`Keyring::verify`].
     ciphers: Vec<(Signature, Cipher)>,
-    /// The instances that have signed with one of the own keys.
+    /// The instances that have signed with the first of the own keys.
     key_holders: BTreeSet<NodeId>,
     salt: Salt,
     /// Sequence number of the last datagram. It is also a nonce, so it must never be reset.
@@ -280,19 +282,30 @@ impl Authenticator {
     ///
     /// The datagram was not made with one of our keys.
     pub(crate) fn open<'a>(&self, datagram: &'a [u8]) -> Result<Opened<'a>, AuthFault> {
-        let unsigned =
-            Opened { payload: datagram.into(), sequence: 0, signature: Signature::Missing };
+        let unsigned = Opened {
+            payload: datagram.into(),
+            sequence: 0,
+            signature: Signature::Missing,
+            has_signing_key: false,
+        };
         let Some(keys) = &self.keyring.own else { return Ok(unsigned) };
         let opened = self.decrypt(datagram).or_else(|_| self.open_signed(keys, datagram));
         opened.or_else(|fault| if self.keyring.is_open { Ok(unsigned) } else { Err(fault) })
     }
 
     fn decrypt(&self, datagram: &[u8]) -> Result<Opened<'static>, AuthFault> {
-        let decrypt = |(signature, cipher): &(Signature, Cipher)| {
+        let signing = self.ciphers.iter().position(|it| it.0 == Signature::Own);
+        let decrypt = |(index, (signature, cipher)): (usize, &(Signature, Cipher))| {
             let (payload, sequence) = cipher.decrypt(datagram)?;
-            Some(Opened { payload: payload.into(), sequence, signature: *signature })
+            let has_signing_key = Some(index) == signing;
+            Some(Opened {
+                payload: payload.into(),
+                sequence,
+                signature: *signature,
+                has_signing_key,
+            })
         };
-        self.ciphers.iter().find_map(decrypt).ok_or(AuthFault::Key)
+        self.ciphers.iter().enumerate().find_map(decrypt).ok_or(AuthFault::Key)
     }
 
     /// Opens clear text or an [`envelope`], followed by a sequence number and a MAC. Only release
@@ -309,6 +322,7 @@ impl Authenticator {
                 payload: payload.into(),
                 sequence: u64::from_le_bytes(*sequence),
                 signature: Signature::Own,
+                has_signing_key: true,
             }),
         }
     }

@@ -79,8 +79,8 @@ fn describe_why_no_cluster_yet(cluster: &ClusterReply, members: &[MemberStatus])
              {found}; start the others, or check its log if they are running"
         )
     } else {
-        "has found no cluster: start the nodes in its --join list; if all are running and none \
-         has --expect, give each --expect N"
+        "has found no cluster: start the nodes in its --join list, with the same --cluster-key; \
+         if no cluster exists and none has --expect, give one node --bootstrap"
             .to_owned()
     }
 }

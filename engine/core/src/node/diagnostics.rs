@@ -56,7 +56,14 @@ impl Node {
                 self.name()
             )
         });
-        [self.peer_port_warning(), certificates, seeds].into_iter().flatten().collect()
+        let claim = self.state.gossip.unsigned_claimant(self.state.last_tick).map(|by| {
+            format!(
+                "{by} is in another cluster, which may list {0} as a member: if so, restart {0} \
+                 with --join {by} and an empty directory",
+                self.name()
+            )
+        });
+        [claim, self.peer_port_warning(), certificates, seeds].into_iter().flatten().collect()
     }
 
     /// Sets whether clients cannot verify this node under a name that it announces.

@@ -7,8 +7,6 @@ use piccolo_text::plural::{abridged, join_names};
 use super::{Node, NodeAction};
 use crate::shard::Control;
 
-const ADD_KEY_ADVICE: &str = "restart each node with the same --cluster-key, one at a time";
-
 impl Node {
     /// Why a host can join without a secret that clients need, and the step that ends this.
     pub(super) fn peer_port_warning(&self) -> Option<String> {
@@ -17,13 +15,13 @@ impl Node {
             None
         } else if keyring.own.is_none() {
             (!users.allows_anonymous_clients())
-                .then(|| format!("any host can join without a password: {ADD_KEY_ADVICE}"))
+                .then(|| format!("any host can join without a password: {}", self.add_key_advice()))
         } else if keyring.own.as_ref().is_some_and(Keys::are_from_passwords)
             && !users.accepts_startup_password()
         {
             Some(format!(
-                "--requirepass no longer admits clients, but still lets a host join: \
-                 {ADD_KEY_ADVICE}"
+                "a host can still join with the --requirepass that a command has replaced: {}",
+                self.add_key_advice()
             ))
         } else {
             keyring.is_changing().then(|| self.describe_change_of_secret())
@@ -43,6 +41,15 @@ impl Node {
         self.outputs.push(NodeAction::Control(Control::Keys(keyring.clone())));
         // The roster stores the secret.
         self.needs_view_refresh = true;
+    }
+
+    /// A directory that 0.7.0 may open records no secret, so its node could not accept the former.
+    fn add_key_advice(&self) -> String {
+        let is_upgraded =
+            self.members().all(|it| !it.state.is_live() || has(it.features, RELEASE_0_8));
+        let first =
+            if is_upgraded { "" } else { "finish the upgrade without --compatible-with, then " };
+        format!("{first}restart each node with the same --cluster-key, one at a time")
     }
 
     fn describe_change_of_secret(&self) -> String {

@@ -73,7 +73,7 @@ impl Node {
     /// Makes the shards' users those of this node's cluster. Until the node has them, the shards
     /// serve no keys. Call this before the first client connects.
     pub fn set_users(&mut self, shared: Arc<SharedUsers>) {
-        shared.with_replica(Replica::await_members);
+        shared.await_members();
         self.state.connect_cache(&shared);
         self.connect_settings(shared.clone());
         self.users = Some(NodeUsers { shared, voters: None, cliques: None, handover_since: None });

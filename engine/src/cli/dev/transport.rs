@@ -53,7 +53,7 @@ impl Transport {
 
     /// The HTTP server at `address`, for queries.
     pub(super) fn server(&self, address: SocketAddr) -> Nodes {
-        let server = Nodes::at(&address.to_string());
+        let server = Nodes::at(&address.to_string()).with_inherited_login();
         match self.ca() {
             Some(ca) => server.trusting(ca),
             None => server,

@@ -12,10 +12,10 @@ use crate::node::Persistence;
 /// Maximum number of names or addresses in one line.
 const NAMES_PER_LINE_MAX: usize = 8;
 
-/// Advises `--create` only if no node has `--expect`: next to a bootstrap it would create a second
+/// Advises `--bootstrap` only if no node has `--expect`, beside which it would create a second
 /// cluster.
 const NO_EXPECT_FLAG_ADVICE: &str = "with --expect, list this node's --host in --join; if there is \
-    no cluster and no node has --expect, give each node --expect N, or one node --create";
+    no cluster and no node has --expect, give one node --bootstrap";
 
 /// The warning that no cluster was found for a while, with what to check.
 pub(crate) fn no_cluster_warning(gossip: &Gossip) -> String {
@@ -221,7 +221,7 @@ mod tests {
             none,
             "no cluster found yet: --join gives no other address that resolves; with --expect, \
              list this node's --host in --join; if there is no cluster and no node has --expect, \
-             give each node --expect N, or one node --create (check the --peer addresses, UDP, \
+             give one node --bootstrap (check the --peer addresses, UDP, \
              and --cluster-key or --requirepass)"
         );
         let two = no_cluster_text(&seeds[..2], 3, &[]);

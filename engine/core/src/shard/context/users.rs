@@ -73,15 +73,9 @@ impl UserView {
             && self.startup_passwords.as_ref() != Some(current)
     }
 
-    /// Sets `requirepass`. A node that `is_open` to other machines may have an ACL file instead,
-    /// and then admits no default user whom that file does not define.
+    /// See [`SharedUsers::set_node_password`].
     pub(super) fn set_node_password(&mut self, password: Option<&[u8]>, is_open: bool) {
-        self.defaults.node_passwords = match password {
-            Some(password) => self.shared.passwords_for(password),
-            None if is_open && self.shared.acl_file().is_some() => Passwords::NONE,
-            None => Passwords::Any,
-        };
+        self.defaults.node_passwords = self.shared.set_node_password(password, is_open);
         self.startup_passwords.get_or_insert_with(|| self.defaults.node_passwords.clone());
-        self.shared.set_node_passwords(&self.defaults.node_passwords);
     }
 }

@@ -103,10 +103,11 @@ pub(super) fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'stat
 /// The shard's values, by the names of their rows.
 fn values_by_row(context: &Context) -> Vec<(&'static str, Vec<u8>)> {
     let Context { settings, users, locator, .. } = context;
+    let password = users.shared.confirmed_password().or_else(|| settings.password.clone());
     let mut all = vec![
         ("aclfile", text(users.shared.acl_file().unwrap_or_default())),
         ("key-groups", text(locator.key_groups())),
-        ("requirepass", settings.password.clone().unwrap_or_default()),
+        ("requirepass", password.unwrap_or_default()),
         ("single-slot-databases", text(locator.single_slot_databases())),
         ("value-bytes-max", text(settings.limits.bulk_bytes_max)),
     ];
@@ -193,11 +194,19 @@ impl ServerCommandCall<'_> {
         }) else {
             return self.broadcast(request, AnswerMergeFormat::Ok);
         };
+        let former = self.env.context.settings.password.clone();
+        if let Setting::Password(password) = of_cluster
+            && addresses_cluster(&self.env.context, self.listener_kind())
+        {
+            // The node keeps its own password, so a change that the cluster refuses has no effect.
+            let password = password.as_deref();
+            self.env.context.users.shared.set_proposed_password(password.unwrap_or_default());
+            return self.set_user(DEFAULT_USER, password_rules(former.as_deref(), password));
+        }
         let Self { connection_id, server_commands, clients, slots, env } = self;
         if !clients.connections.session(*connection_id).is_some_and(Session::pause_until_answered) {
             return false;
         }
-        let former = env.context.settings.password.clone();
         if matches!(of_cluster, Setting::Password(_)) {
             env.context.users.shared.forget_former_passwords();
         }
@@ -208,16 +217,18 @@ impl ServerCommandCall<'_> {
             messaging.set_event_classes(&mut io, *connection_id, *classes);
             return true;
         }
-        let rules = match env.context.settings.password.as_deref() {
-            Some(password) => vec![b"resetpass".to_vec(), [b">", password].concat()],
-            // `nopass` alone would leave the other nodes their `--requirepass`.
-            None => former
-                .map(|it| [b">", &it[..]].concat())
-                .into_iter()
-                .chain([b"nopass".into()])
-                .collect(),
-        };
+        let rules = password_rules(former.as_deref(), env.context.settings.password.as_deref());
         self.set_user(DEFAULT_USER, rules)
+    }
+}
+
+/// The rules that replace the default user's passwords, on a node whose own is `of_node`.
+fn password_rules(of_node: Option<&[u8]>, password: Option<&[u8]>) -> Vec<Vec<u8>> {
+    let add = |password: &[u8]| [b">", password].concat();
+    match password {
+        Some(password) => vec![b"resetpass".to_vec(), add(password)],
+        // `nopass` alone would leave the other nodes their `--requirepass`.
+        None => of_node.map(add).into_iter().chain([b"nopass".into()]).collect(),
     }
 }
 
