@@ -61,7 +61,9 @@ impl TlsNode {
 #[test]
 fn admin_commands_work_over_tls_or_name_the_cause() {
     let node = TlsNode::start("security-admin");
-    for command in ["members", "ring", "locate k", "moves pause"] {
+    for command in
+        ["members", "ring", "locate k", "moves pause --admin-user=ann --requirepass=secret"]
+    {
         let line = format!("{command} --admin=https://localhost:ADMIN/ {FILES}");
         node.run(&piccolo(), &line, 0).unwrap();
     }

@@ -54,7 +54,7 @@ def status(folder, node):
 def test_init_writes_a_private_folder_once(folder):
     before = texts(folder)
     again = piccolo("init", folder, "other.example.com")
-    assert again.returncode != 0 and "choose another name" in again.stderr
+    assert again.returncode != 0 and "use its files" in again.stderr
     assert texts(folder) == before
     assert not [path for path in [folder, *folder.rglob("*")] if path.stat().st_mode & 0o077]
 

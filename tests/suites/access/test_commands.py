@@ -5,7 +5,7 @@ import select
 import pytest
 
 from tests.harness.resp import Client, Refused, pieces
-from tests.suites.access.clusters import PASSWORD, login, started
+from tests.suites.access.clusters import PASSWORD, login, restart, started
 
 # Long enough for a write that is not paused to be answered.
 SILENCE_SECONDS = 1
@@ -73,5 +73,26 @@ def test_config_set_requirepass_replaces_and_removes_the_password_of_every_node(
             assert login(node, "second").call("PING") == b"PONG"
             with pytest.raises(Refused, match="WRONGPASS"):
                 login(node, PASSWORD)
+        assert login(nodes[0], "second").call("CONFIG", "GET", "requirepass")[1] == b"second"
         login(nodes[1], "second").call("CONFIG", "SET", "requirepass", "")
         assert [node.connect().call("PING") for node in nodes] == [b"PONG"] * 3
+
+
+def test_a_password_that_the_cluster_refuses_changes_no_node():
+    with started(3, f"--requirepass={PASSWORD}") as (node, *others):
+        client = login(node, PASSWORD)
+        for other in others:
+            other.kill()
+        with pytest.raises(Refused, match="CLUSTERDOWN"):
+            client.call("CONFIG", "SET", "requirepass", "second")
+        assert login(node, PASSWORD).call("CONFIG", "GET", "requirepass")[1] == PASSWORD.encode()
+
+
+def test_a_node_that_joins_with_the_first_acl_file_deletes_no_later_user(tmp_path):
+    """The file must not be loaded while the node starts its threads, so the join is repeated."""
+    (tmp_path / "users.acl").write_text("user first on >one +ping")
+    with started(3, f"--aclfile={tmp_path}/users.acl", has_disks=False) as nodes:
+        login(nodes[0]).call("ACL", "SETUSER", "later", "on", ">two", "+ping")
+        for _ in range(4):
+            restart(nodes, nodes[2])
+            assert login(nodes[0], "later", "two").call("PING") == b"PONG"

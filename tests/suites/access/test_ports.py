@@ -207,3 +207,16 @@ def test_a_gateway_without_a_token_serves_no_page_of_another_site():
         node.connect().call("SET", KEY, VALUE)
         embedded = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "image"}
         assert status_of(rest.port, "GET", f"/v1/kv/{KEY}", embedded) == 403
+
+
+def test_the_admin_port_needs_the_password_from_its_first_request():
+    with started(1, f"--requirepass={PASSWORD}") as [node]:
+        for _ in range(6):
+            node.kill()
+            node.start()
+            status = None
+            while status is None:
+                assert node.process.poll() is None
+                with contextlib.suppress(ConnectionError):
+                    status = change(node, "/v1/cluster/settings/set", {})
+            assert status == 401

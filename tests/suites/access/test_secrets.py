@@ -63,7 +63,7 @@ def test_a_cluster_gets_a_password_then_another_and_then_a_key(tmp_path):
 
         login(nodes[0], "second").call("CONFIG", "SET", "requirepass", "third")
         first_line = command(nodes[1], "status").stdout.splitlines()[0]
-        assert "but --requirepass no longer" in first_line and "--cluster-key" in first_line
+        assert "a command has replaced" in first_line and "--cluster-key" in first_line
         roll(nodes, "--requirepass=third", f"--cluster-key={key}", passwords=("third",))
         assert [first_finding(node) for node in nodes] == ["", "", ""]
 
@@ -87,3 +87,20 @@ def test_a_released_cluster_closes_after_its_upgrade_and_rotates_its_password(ha
         roll(nodes, "--requirepass=second", passwords=("second",))
         assert_refused(nodes[0])
         assert_refused(nodes[0], FLAG)
+
+
+@pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
+def test_a_node_that_creates_a_cluster_beside_its_released_members_names_them():
+    with started(3, FLAG, program=os.environ["PICCOLO_RELEASED"], has_disks=False) as [node, *_]:
+        node.kill()
+        node.command[0] = PICCOLO
+        node.start()
+        assert until(PATIENCE, lambda: node.is_ready() and "another cluster" in first_finding(node))
+
+
+@pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
+def test_upgraded_nodes_that_share_only_an_alternate_password_serve_beside_a_released_one():
+    with started(3, FLAG, program=os.environ["PICCOLO_RELEASED"]) as nodes:
+        restart(nodes, nodes[1], FLAG)
+        restart(nodes, nodes[2], "--requirepass=second", f"--requirepass-alternate={PASSWORD}")
+        assert until(PATIENCE, lambda: all("can join" in first_finding(it) for it in nodes[1:]))

@@ -274,6 +274,29 @@ async function showsAFourthJoiningAndPausesItsMoves(page) {
   await fitsAndAgreesWithStatus(page, "join");
 }
 
+async function asksForThePasswordBeforeAChange(page) {
+  // On its cluster port, the password is for node 2 alone.
+  const own = ask("members").members.find(({ name }) => name === "node-2").cluster_client;
+  const configure = (login, password) =>
+    run("redis-cli", "-p", own.split(":")[1], ...login, "CONFIG", "SET", "requirepass", password);
+  configure([], "p\u00e4ss");
+  const tab = await page.context().newPage();
+  await tab.goto(url(2));
+  await press(tab, "Resume rebalancing");
+  await press(tab, "Resume");
+  await sees(tab, "#failure", "needs the password");
+  await tab.getByLabel("Password").fill("wrong");
+  await press(tab, "Resume");
+  await sees(tab, "#failure", "wrong password");
+  await tab.getByLabel("Password").fill("p\u00e4ss");
+  await press(tab, "Resume");
+  await press(tab, "Pause rebalancing");
+  await press(tab, "Pause");
+  await sees(tab, "#moves", "paused");
+  await tab.close();
+  configure(["--no-auth-warning", "-a", "p\u00e4ss"], "");
+}
+
 async function keepsTheFocusWhileAKilledNodeTurnsDead(page) {
   await press(page, "node-2");
   killNode(3);
@@ -352,6 +375,7 @@ const STEPS = [
   showsHitsErrorsAndHotKeysAsText,
   noOtherSiteChangesAnything,
   showsAFourthJoiningAndPausesItsMoves,
+  asksForThePasswordBeforeAChange,
   keepsTheFocusWhileAKilledNodeTurnsDead,
   fitsSixMembersInEveryLayout,
   removesTheDeadMember,

@@ -139,8 +139,10 @@ def test_node_redis_survives_a_failure_that_it_notices_before_the_sentinels(
     program = start(reader, "js", IN_JAVASCRIPT.format(examples("javascript", nodes)[1]))
     assert ask(program) == ["v", node_id(master)]
     refuse_connections(nodes[0].port)
+    # On the cluster port, the command closes only the connections of this node.
+    killer = connect(reader, nodes[0].ports["cluster-client"])
     for kind in "normal", "pubsub":
-        master.call("CLIENT", "KILL", "TYPE", kind)
+        killer.call("CLIENT", "KILL", "TYPE", kind)
     # The client subscribes to the events of a Sentinel after that has named the master.
     assert until(PATIENCE, lambda: any(map(has_subscriber, others)))
     nodes[0].kill()

@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.nodes import UNPACED, Node, cluster, joining
 from tests.harness.project import PICCOLO
-from tests.harness.resp import Refused
+from tests.harness.resp import Client, Refused
 from tests.harness.waiting import PATIENCE, until
 
 EVENTS = "notify-keyspace-events"
@@ -56,6 +56,11 @@ def call(node: Node, *words: str) -> object:
         return client.call(*words)
 
 
+def configure_alone(node: Node, *words: str) -> None:
+    with contextlib.closing(Client(node.ports["cluster-client"])) as client:
+        client.call("CONFIG", "SET", *words)
+
+
 def value_of(node: Node, name: str) -> str:
     reply = call(node, "CONFIG", "GET", name)
     assert isinstance(reply, list)
@@ -75,17 +80,17 @@ def restart_all(nodes: list[Node]) -> None:
         node.await_ready()
 
 
-def test_config_set_changes_one_node_until_the_setting_is_stored(nodes: list[Node]) -> None:
+def test_the_cluster_port_changes_one_node_until_the_setting_is_stored(nodes: list[Node]) -> None:
     name, local = "slowlog-max-len", "acllog-max-len"
-    call(nodes[0], "CONFIG", "SET", name, "1")
+    configure_alone(nodes[0], name, "1")
     piccolo(nodes[1], "config", "set", name, "2")
     assert all_have(nodes, {name: "2"})
-    call(nodes[2], "CONFIG", "SET", name, "3", local, "4")
+    configure_alone(nodes[2], name, "3", local, "4")
     assert all_have(nodes, {name: "3"})
     assert [value_of(node, local) for node in nodes] == ["128", "128", "4"]
     assert piccolo(nodes[0], "config", "unset", name).split()[-3:] == [name, "1", "node"]
     assert [value_of(node, name) for node in nodes] == ["1", "128", "128"]
-    call(nodes[0], "CONFIG", "SET", name, "128")
+    configure_alone(nodes[0], name, "128")
 
 
 def test_bloom_defaults_apply_at_every_leader_however_a_command_runs(nodes: list[Node]) -> None:
@@ -180,7 +185,7 @@ def test_differences_lower_the_grade_only_if_writes_fail(nodes: list[Node]) -> N
         assert until(PATIENCE, lambda: piccolo(nodes[1], "status").startswith(start))
 
     call(nodes[0], "SET", "large", "x" * 2_000_000)
-    call(nodes[0], "CONFIG", "SET", "maxmemory-policy", "volatile-lru")
+    configure_alone(nodes[0], "maxmemory-policy", "volatile-lru")
     # The metric alone does not tell this difference from one that an earlier test has just ended.
     difference = "--evict differs (noeviction on n1, n2; volatile-lru on n0)"
     assert until(PATIENCE, lambda: difference in piccolo(nodes[1], "status"))
@@ -192,7 +197,7 @@ def test_differences_lower_the_grade_only_if_writes_fail(nodes: list[Node]) -> N
     await_status("DEGRADED", 2)
     finding = "writes fail with OOM at n0:"
     assert until(PATIENCE, lambda: finding in piccolo(nodes[1], "status", "--check", code=3))
-    call(nodes[0], "CONFIG", "SET", "maxmemory", "0", "maxmemory-policy", "noeviction")
+    configure_alone(nodes[0], "maxmemory", "0", "maxmemory-policy", "noeviction")
     await_status("OK", 0)
 
 
@@ -214,7 +219,7 @@ def test_stored_settings_survive_an_outage_until_they_are_unset(nodes: list[Node
 
 def test_a_new_node_gets_the_settings_and_logins_are_unchanged() -> None:
     with cluster(PICCOLO, 1, [*FLAGS, "--requirepass=secret"], has_disks=True) as [first]:
-        piccolo(first, "config", "set", "atomicity", "all")
+        piccolo(first, "config", "set", "atomicity", "all", "--requirepass=secret")
         with joining(first) as second:
             assert until(PATIENCE, lambda: "stores atomicity" in second.log.read_text())
             for node in first, second:

@@ -73,13 +73,13 @@ def typed(script: str) -> str:
     return shell(at("db1", script))
 
 
-def eventually(script: str, text: str = "") -> str:
-    """Repeats a script in the operator's shell until it succeeds and prints the text."""
+def eventually(script: str, *texts: str) -> str:
+    """Repeats a script in the operator's shell until it succeeds and prints the texts."""
     runs = []
 
     def is_printed() -> bool:
         runs.append(attempt(at("db1", script)))
-        return runs[-1].returncode == 0 and text in runs[-1].stdout
+        return runs[-1].returncode == 0 and all(text in runs[-1].stdout for text in texts)
 
     assert until(PATIENCE, is_printed), runs[-1]
     return runs[-1].stdout
@@ -127,8 +127,9 @@ def publish(nodes: list[str]) -> None:
 
 
 def assert_all_is_well(machine: str, count: int) -> None:
-    status = eventually(at(machine, example("piccolo status --check --wait 120")), f"{count} alive")
-    assert "all is well" in status and "warning" not in status, status
+    check = example("piccolo status --check --wait 120")
+    status = eventually(at(machine, check), "all is well", f"members  {count} alive")
+    assert "warning" not in status, status
 
 
 def set_up_cluster() -> None:

@@ -12,7 +12,7 @@ fn users_and_settings_are_restored_only_on_request_and_the_target_keeps_its_pass
         (folder("backup-acl").join("file"), source.connect(), target.connect());
     run_lines(
         &mut old,
-        "CONFIG SET requirepass old maxmemory 50mb maxmemory-policy allkeys-lru; \
+        "CONFIG SET requirepass old; CONFIG SET maxmemory 50mb maxmemory-policy allkeys-lru; \
          ACL SETUSER admin on >a ~* +@all; ACL SETUSER app on >p ~a* +get (%R~b* +strlen); \
          ACL SETUSER default -keys",
     );
@@ -55,7 +55,8 @@ fn a_user_for_keys_only_backs_up_with_a_warning_and_stores_no_setting() {
     let names = "atomicity key-groups leader-placement loglevel maxmemory maxmemory-policy \
                  notify-keyspace-events pipeline-order replicas single-slot-databases slowlog-* \
                  tracking-table-max-keys client-output-buffer-limit maxclients script-memory-max \
-                 timeout local-reads bf-* hide-retired-after";
+                 timeout local-reads bf-* hide-retired-after acl-pubsub-default acllog-max-len \
+                 busy-reply-threshold stream-node-max-*";
     let settings = call(&mut client, &format!("CONFIG GET {names}"));
     call(&mut client, "AUTH b p");
     assert_eq!(call(&mut client, "PICCOLO.BACKUP GET SETTINGS"), settings);

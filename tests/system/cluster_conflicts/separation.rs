@@ -13,11 +13,15 @@ const NAMED: [&str; 2] = ["--cluster-name=production", "--requirepass=production
 #[test]
 fn a_node_with_another_name_or_password_exits_and_both_sides_say_why() {
     let cluster = Cluster::start("separation-refused", 1, &NAMED);
-    for (flag, reason) in [
-        ("--cluster-name=staging", "has the cluster name production, and this node has staging"),
+    for (flags, reason) in [
+        (
+            "--cluster-name=staging --requirepass=production",
+            "has the cluster name production, and this node has staging",
+        ),
         ("--requirepass=staging", "shares no password with this node"),
+        ("--cluster-name=production", "shares no password with this node"),
     ] {
-        assert_refused(&cluster, &cluster.seeds(), flag, reason);
+        assert_refused(&cluster, &cluster.seeds(), flags, reason);
     }
     let member = &cluster.nodes[0];
     member.running().wait_for_output("has the cluster name staging, and this node has production");
@@ -26,21 +30,17 @@ fn a_node_with_another_name_or_password_exits_and_both_sides_say_why() {
 }
 
 #[test]
-fn a_node_joins_with_any_password_that_the_cluster_was_given() {
-    let flags = ["--requirepass=flag", "--requirepass-alternate=alternate"];
-    let cluster = Cluster::start("separation-changed", 1, &flags);
+fn a_node_joins_with_the_configured_password_and_not_with_one_from_a_command() {
+    let cluster = Cluster::start("separation-changed", 1, &["--requirepass=flag"]);
     let mut client = cluster.nodes[0].connect();
-    for line in ["AUTH flag", "CONFIG SET requirepass set", "ACL SETUSER default resetpass >rule"] {
+    for line in ["AUTH flag", "CONFIG SET requirepass set"] {
         assert_eq!(call_line(&mut client, line), Reply::ok(), "{line}");
     }
     let seed = cluster.seeds();
-    let _nodes = ["flag", "alternate", "set", "rule"].map(|password| {
-        let flags = ["--join", &seed, "--requirepass", password, "--shards=1"];
-        let mut node = Node::new(password, &cluster.folder).flags(flags);
-        node.start();
-        node.running().wait_for_output("entered");
-        node
-    });
+    assert_refused(&cluster, &seed, "--requirepass=set", "shares no password with this node");
+    let mut node = Node::new("b", &cluster.folder).flags(["--join", &seed, "--requirepass=flag"]);
+    node.start();
+    node.running().wait_for_output("entered");
 }
 
 #[test]
@@ -79,8 +79,9 @@ mod upgrade {
 }
 
 #[track_caller]
-fn assert_refused(cluster: &Cluster, seeds: &str, flag: &str, reason: &str) {
-    let mut stranger = Node::new("stranger", &cluster.folder).flags(["--join", seeds, flag]);
+fn assert_refused(cluster: &Cluster, seeds: &str, flags: &str, reason: &str) {
+    let mut stranger =
+        Node::new("stranger", &cluster.folder).flags(["--join", seeds]).flags(flags.split(' '));
     stranger.start();
     let status = stranger.process.as_mut().unwrap().wait(HANG_TIMEOUT);
     let printed = stranger.running().printed();

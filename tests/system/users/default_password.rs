@@ -23,6 +23,13 @@ fn start(test: &str, users: &str) -> Node {
     Node::start_single(test, &flags(test, users).each_ref().map(String::as_str))
 }
 
+/// There, CONFIG SET changes only the node.
+fn connect_to_cluster_port(node: &Node, user: &str) -> Client {
+    let mut client = Client::try_connect(node.cluster_client).unwrap();
+    call_ok(&mut client, &format!("AUTH {user} secret"));
+    client
+}
+
 #[track_caller]
 fn assert_needs(node: &Node, password: &str) {
     let mut client = node.connect();
@@ -45,7 +52,7 @@ fn acl_save_keeps_a_changed_password_and_leaves_a_configured_one_to_its_node() {
         (["ACL SAVE", "CONFIG SET requirepass unsaved"], "secret"),
         (["CONFIG SET requirepass saved", "ACL SAVE"], "saved"),
     ] {
-        let mut admin = connect_as(&node, "default");
+        let mut admin = connect_to_cluster_port(&node, "default");
         for line in lines {
             call_ok(&mut admin, line);
         }
@@ -66,7 +73,8 @@ fn before_a_node_has_joined_only_its_own_password_gives_access_to_that_password(
     until(HANG_TIMEOUT, "it listens", || {
         Client::try_connect(node.client).map_err(|error| error.to_string())
     });
-    let [mut former, mut operator] = ["former", "default"].map(|user| connect_as(&node, user));
+    let [mut former, mut operator] =
+        ["former", "default"].map(|user| connect_to_cluster_port(&node, user));
     assert_eq!(call_line(&mut former, "CONFIG GET maxmemory").error(), None);
     for line in
         ["CONFIG GET Req*", "CONFIG SET timeout 0 protected-mode no", "CONFIG SET RequirePass new"]
