@@ -6,10 +6,12 @@ mod clients;
 use std::time::Duration;
 
 use piccolo_core::node::Persistence;
+use piccolo_core::shard::ListenerKind;
 use piccolo_wal::SyncPolicy;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
+use crate::client::Expected;
 use crate::cluster::StartMode;
 use crate::messaging::Findings;
 use crate::reply::Value;
@@ -105,6 +107,14 @@ struct Round {
     observer_host: usize,
 }
 
+impl Round {
+    /// At the cluster port, a pause is for one node.
+    fn admin_port(self) -> ListenerKind {
+        let is_local = self.stop.pauses() && self.admin_host == self.app_host;
+        if is_local { ListenerKind::Cluster } else { ListenerKind::Client }
+    }
+}
+
 struct Simulation {
     world: World,
     rng: Xoshiro256PlusPlus,
@@ -153,7 +163,8 @@ impl Simulation {
         let fault = FAULTS[self.rng.random_range(0..FAULTS.len() + 2).saturating_sub(2)];
         let app_host = self.rng.random_range(0..nodes);
         let (second, third) = ((app_host + 1) % nodes, (app_host + 2) % nodes);
-        let is_remote = (stop.changes_users() || stop == Stop::KillById) && self.rng.random();
+        // Nothing ends a pause of all commands early, so it must not reach the observer.
+        let is_remote = stop != Stop::PauseAll && self.rng.random();
         // Only a change of users reaches the clients of a node that does not answer.
         let hits_app = is_remote && stop.changes_users() && self.rng.random_ratio(3, 4);
         Round {
@@ -180,6 +191,13 @@ impl Simulation {
         }
         self.inject(round);
         self.stop_clients(round, &app);
+        if round.stop.pauses() {
+            self.call_port_until_served(
+                round.observer_host,
+                ListenerKind::Cluster,
+                "CLIENT UNPAUSE",
+            );
+        }
         let stopped = self.contents(round.observer_host, keys);
         if round.stop != Stop::Grant {
             self.call_until_served(round.observer_host, &keys.write_secret());
@@ -194,7 +212,7 @@ impl Simulation {
         }
         if round.stop.pauses() {
             // Under PAUSE ALL, this waits for the timeout.
-            self.call_until_served(round.admin_host, "CLIENT UNPAUSE");
+            self.call_port_until_served(round.admin_host, round.admin_port(), "CLIENT UNPAUSE");
             self.world.run(2 * SECOND);
         }
         if round.fault == Fault::None && (round.stop.pauses() || round.stop == Stop::Grant) {
@@ -231,13 +249,13 @@ impl Simulation {
     /// Repeats the administrator's command until it succeeds. Only a fault may delay that.
     fn stop_clients(&mut self, round: Round, app: &App) {
         let command = round.stop.command(&app.client_ids);
-        let reply = self.call(round.admin_host, &command);
+        let reply = self.call(round.admin_host, round.admin_port(), &command);
         if let Value::Error(text) = reply {
             self.findings.count("repeated stops", 1);
             self.findings.require(round.fault != Fault::None, || {
                 format!("service: {text} without a fault; {round:?}")
             });
-            self.call_until_served(round.admin_host, &command);
+            self.call_port_until_served(round.admin_host, round.admin_port(), &command);
         }
     }
 
@@ -256,16 +274,22 @@ impl Simulation {
         keys.reads().map(|read| self.call_until_served(host, &read)).collect()
     }
 
-    fn call(&mut self, host: usize, command: &str) -> Value {
-        let client = self.world.open_pipeline(host, &[command.to_owned()]);
+    fn call(&mut self, host: usize, port: ListenerKind, command: &str) -> Value {
+        let client = self.world.add_scripted_client(host);
+        self.world.clients[client].listener_kind = port;
+        self.world.send_pipeline_now(client, vec![(command.to_owned(), Expected::Recorded)]);
         self.world.run_until("a reply", 30 * SECOND, |it| it.clients[client].in_flight() == 0);
         self.world.close_pipeline(client).pop().unwrap_or_else(|| Value::Error("closed".into()))
     }
 
     fn call_until_served(&mut self, host: usize, command: &str) -> Value {
+        self.call_port_until_served(host, ListenerKind::Client, command)
+    }
+
+    fn call_port_until_served(&mut self, host: usize, port: ListenerKind, command: &str) -> Value {
         let mut errors = Vec::new();
         while errors.len() < 20 {
-            match self.call(host, command) {
+            match self.call(host, port, command) {
                 Value::Error(text) => errors.push(text),
                 reply => return reply,
             }
