@@ -367,8 +367,7 @@ fn starting_status(config: &ServeConfig, me: NodeId) -> Status {
 
 /// The access rules of the admin port. Reads the files of its tokens.
 fn admin_access(config: &ServeConfig) -> Result<admin::Access, NodeError> {
-    let access = admin::Access { open_probes: config.admin_open_probes, ..Default::default() };
-    TokenFiles::of(config).read_into(access).map_err(NodeError::AdminToken)
+    TokenFiles::of(config).read(config.admin_open_probes).map_err(NodeError::AdminToken)
 }
 
 /// The startup line of the server log.

@@ -73,7 +73,7 @@ fn an_out_of_range_value_is_reported_with_its_flag() {
 fn any_password_that_a_node_accepts_is_valid() {
     let load = |password: &str| {
         let (node_password, token) = (Some(password.into()), Some("t".into()));
-        let settings = Settings { node_password, token, ..Settings::default() };
+        let settings = Settings { token, node_password, ..Settings::default() };
         Config::load(Flags { settings, ..Flags::default() })
     };
     for password in ["a long one", "p\u{e4}sswort", "two\nlines", &"x".repeat(1024)] {

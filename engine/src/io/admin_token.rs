@@ -29,8 +29,8 @@ impl TokenFiles {
         }
     }
 
-    /// Replaces the tokens of `access`.
-    pub(super) fn read_into(&self, access: Access) -> Result<Access, String> {
+    /// The access policy with the tokens that the files have now.
+    pub(super) fn read(&self, open_probes: bool) -> Result<Access, String> {
         let token = self.admin.as_deref().map(Token::read).transpose()?;
         let read = |path| Token::read_for("monitoring-token", path);
         let monitoring_token = self.monitoring.as_deref().map(read).transpose()?;
@@ -39,7 +39,7 @@ impl TokenFiles {
         {
             return Err("--monitoring-token must differ from --admin-token".to_owned());
         }
-        Ok(Access { token, monitoring_token, ..access })
+        Ok(Access { token, monitoring_token, open_probes })
     }
 }
 
@@ -54,8 +54,8 @@ impl AdminToken {
 
     /// Replaces the tokens, also for open connections, unless a file is invalid.
     pub(super) fn reload(&self) {
-        let current = self.access.borrow().clone();
-        match self.files.read_into(current) {
+        let open_probes = self.access.borrow().open_probes;
+        match self.files.read(open_probes) {
             Ok(access) => {
                 self.access.send_replace(access);
                 let TokenFiles { admin, monitoring } = &self.files;
