@@ -14,7 +14,6 @@ import json
 import signal
 import subprocess
 import time
-import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
@@ -23,7 +22,6 @@ from tests.bench.subjects import ONE_SHARD, load_keys
 from tests.harness.nodes import DEFAULT_REPLICAS, Node, cluster, joining
 from tests.harness.project import LOADGEN, PICCOLO
 from tests.harness.resp import Client, Refused
-from tests.harness.waiting import PATIENCE
 
 REPLICAS = 16384 * DEFAULT_REPLICAS
 FAILOVER_SECONDS_MAX = 3
@@ -117,8 +115,8 @@ def leave(staying: Sequence[Node], leaving: Sequence[Node]) -> tuple[float, floa
     before, began = total(staying, SNAPSHOTS) + sum(sent.values()), time.monotonic()
 
     def ask_to_leave(node: Node) -> None:
-        url = f"http://127.0.0.1:{node.ports['admin']}/v1/node/leave"
-        urllib.request.urlopen(url, data=b"", timeout=PATIENCE).close()
+        status, body = node.admin("/v1/node/leave", "POST")
+        assert status == 202, body
         # A node whose leave is watched exits ten seconds late, so its last count can be read.
         node.admin("/v1/node?watch=leave")
 

@@ -1,5 +1,6 @@
 """The launcher of real servers on loopback: Piccolo nodes and clusters, and redis-server."""
 
+import base64
 import contextlib
 import http.client
 import os
@@ -138,10 +139,16 @@ class Node(Server):
             context = ssl.create_default_context(cafile=self._flag("--tls-ca"))
             context.load_cert_chain(cert, self._flag("--tls-key"))
             connection = http.client.HTTPSConnection(*address, timeout=PATIENCE, context=context)
+        login = base64.b64encode(self.admin_login().encode()).decode()
+        headers = {} if method == "GET" else {"Authorization": f"Basic {login}"}
         with contextlib.closing(connection):
-            connection.request(method, path)
+            connection.request(method, path, headers=headers)
             answer = connection.getresponse()
             return answer.status, answer.read().decode()
+
+    def admin_login(self) -> str:
+        """USER:PASSWORD for a change at the admin port."""
+        return f"default:{self._flag('--requirepass') or ''}"
 
     def metrics(self) -> dict[str, float]:
         """Each series by its name with its labels."""

@@ -1,12 +1,13 @@
 //! Chaos test: five real nodes on lossy links, under load, with several kinds of faults at once.
 
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::harness::cluster::{PASSWORD, SETTLE_TIMEOUT};
 use crate::harness::network::Network;
-use crate::harness::process::{folder, show};
+use crate::harness::process::{folder, piccolo, run_ok, show};
 use crate::harness::wait::sleep_for;
 use crate::harness::{Cluster, HANG_TIMEOUT, Process, cpu};
 use crate::histories::{ConcurrentClients, HistoryStats};
@@ -85,8 +86,8 @@ fn rolling_restart(cluster: &mut Cluster) {
 
 fn leave_during_a_one_way_partition(cluster: &mut Cluster, network: &Network) {
     network.cut_one_way(3, 4);
-    let (status, body) = cluster.nodes[2].admin.post("/v1/node/leave").unwrap();
-    assert!((200..300).contains(&status), "{status}: {body}");
+    let admin = format!("--admin={}", cluster.nodes[2].admin.0);
+    run_ok(Command::new(piccolo()).args(["leave", "--yes", &admin, "--requirepass", PASSWORD]));
     let mut process = cluster.nodes[2].process.take().expect("it runs");
     let exit_status = process.wait(SETTLE_TIMEOUT);
     assert!(exit_status.success(), "{exit_status}: {}", process.printed());

@@ -46,7 +46,8 @@ def nodes() -> Iterator[list[Node]]:
 
 def piccolo(node: Node, *words: str, code: int = 0) -> str:
     command = [str(PICCOLO), *words, f"--admin=127.0.0.1:{node.ports['admin']}"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    variables = {"PICCOLO_REQUIREPASS": node.admin_login().removeprefix("default:")}
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr
 
@@ -219,7 +220,7 @@ def test_stored_settings_survive_an_outage_until_they_are_unset(nodes: list[Node
 
 def test_a_new_node_gets_the_settings_and_logins_are_unchanged() -> None:
     with cluster(PICCOLO, 1, [*FLAGS, "--requirepass=secret"], has_disks=True) as [first]:
-        piccolo(first, "config", "set", "atomicity", "all", "--requirepass=secret")
+        piccolo(first, "config", "set", "atomicity", "all")
         with joining(first) as second:
             assert until(PATIENCE, lambda: "stores atomicity" in second.log.read_text())
             for node in first, second:

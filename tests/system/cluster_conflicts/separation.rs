@@ -1,11 +1,11 @@
 //! Cluster names and passwords keep a real node out of a cluster that it was not meant for.
 
-use std::env;
 use std::path::PathBuf;
 use std::process::Command;
+use std::{env, fs};
 
 use crate::collections::models::call_line;
-use crate::harness::process::{piccolo, run_ok};
+use crate::harness::process::{folder, piccolo, run_ok};
 use crate::harness::{Cluster, HANG_TIMEOUT, Node, Reply, until};
 
 const NAMED: [&str; 2] = ["--cluster-name=production", "--requirepass=production"];
@@ -44,8 +44,11 @@ fn a_node_joins_with_the_configured_password_and_not_with_one_from_a_command() {
 }
 
 #[test]
-fn a_member_that_restarts_with_another_password_is_reported() {
-    let mut cluster = Cluster::start("separation-restart", 3, &NAMED);
+fn a_member_with_the_key_that_restarts_with_another_password_is_reported() {
+    let key = folder("separation-key").join("cluster.key");
+    fs::write(&key, "0123456789abcdef0123456789abcdef").unwrap();
+    let key = format!("--cluster-key={}", key.display());
+    let mut cluster = Cluster::start("separation-restart", 3, &[NAMED[0], NAMED[1], &key]);
     cluster.nodes[1].stop();
     cluster.nodes[1].set_flag("--requirepass", "staging");
     cluster.rejoin(1);

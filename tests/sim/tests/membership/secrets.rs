@@ -113,13 +113,14 @@ fn one_rolling_restart_changes_the_secret_and_loses_no_member() {
             let mut order: Vec<_> = (0..MEMBERS).collect();
             order.shuffle(&mut world.rng);
             for (count, &index) in order.iter().enumerate() {
-                let crashed = world.gossip(index).me().id;
+                let mut crashed = vec![world.gossip(index).me().id];
                 let is_password_kept = matches!(old, Released(_) | Compatible(_));
                 let can_join = is_password_kept || count > 0;
                 let keeps_directory = !can_join || world.rng.random_bool(0.5);
                 restart(&mut world, index, new, keeps_directory);
                 converge(&mut world);
                 if world.rng.random_bool(0.3) {
+                    crashed.push(world.gossip(index).me().id);
                     restart(&mut world, index, new, true);
                     converge(&mut world);
                 }
@@ -130,9 +131,11 @@ fn one_rolling_restart_changes_the_secret_and_loses_no_member() {
                 let is_last = count + 1 == MEMBERS;
                 let is_changing = world.gossip(index).keyring().is_changing();
                 assert_eq!(is_changing, !is_last, "{old:?} to {new:?}, after {count}");
-                // A join that needs a check can outlast the crashed instance.
+                // A crashed instance can be declared dead before its successor has joined.
                 let is_loss = |event: &Event| match event {
-                    Event::Changed { member, .. } => is_death(event) && member.id != crashed,
+                    Event::Changed { member, .. } => {
+                        is_death(event) && !crashed.contains(&member.id)
+                    }
                     _ => is_stop(event),
                 };
                 assert_eq!(world.count(is_loss), 0, "{old:?} to {new:?}, after {count}");

@@ -114,6 +114,9 @@ class Machine(HostedNode):
         self._fail_if_paused()
         return super().admin(path, method)
 
+    def admin_login(self) -> str:
+        return f"operator:{PASSWORD}"
+
     def api(self, path: str, method: str = "GET") -> Any:
         status, body = self.admin(f"/v1/{path}", method)
         if status not in (200, 202):
