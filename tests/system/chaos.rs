@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::harness::cluster::{PASSWORD, SETTLE_TIMEOUT};
 use crate::harness::network::Network;
-use crate::harness::process::{folder, piccolo, run_ok, show};
+use crate::harness::process::{folder, run_ok, show};
 use crate::harness::wait::sleep_for;
 use crate::harness::{Cluster, HANG_TIMEOUT, Process, cpu};
 use crate::histories::{ConcurrentClients, HistoryStats};
@@ -86,8 +86,9 @@ fn rolling_restart(cluster: &mut Cluster) {
 
 fn leave_during_a_one_way_partition(cluster: &mut Cluster, network: &Network) {
     network.cut_one_way(3, 4);
-    let admin = format!("--admin={}", cluster.nodes[2].admin.0);
-    run_ok(Command::new(piccolo()).args(["leave", "--yes", &admin, "--requirepass", PASSWORD]));
+    // The relay is not on loopback, so `piccolo leave` would withhold the password.
+    let url = format!("http://default:{PASSWORD}@{}/v1/node/leave", cluster.nodes[2].admin.0);
+    run_ok(Command::new("curl").args(["-fsS", "--noproxy", "*", "-X", "POST", &url]));
     let mut process = cluster.nodes[2].process.take().expect("it runs");
     let exit_status = process.wait(SETTLE_TIMEOUT);
     assert!(exit_status.success(), "{exit_status}: {}", process.printed());

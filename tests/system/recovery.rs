@@ -95,12 +95,13 @@ fn recover_finds_a_dead_member_behind_tls() {
     assert!(run_ok(&mut recover).ends_with("all slots are served\n"));
 }
 
-/// Three nodes with an admin token. Node a has restarted with a cluster key that the others lack,
-/// so it knows them only from its roster.
+/// Three nodes with an admin token. Node a has restarted with another cluster key, so it
+/// knows them only from its roster.
 fn start_with_isolated_node(tls: Option<&Certificates>) -> Cluster {
     let mut cluster = Cluster { nodes: Vec::new(), folder: folder("recover-isolated") };
     let token = cluster.folder.join("token");
     fs::write(&token, TOKEN).unwrap();
+    let shared_key = key_file("recover-shared", &"7".repeat(32));
     for name in ["a", "b", "c"] {
         // As by default, each admin port follows its peer port.
         let mut ports = std::iter::repeat_with(|| [(); 4].map(|()| ports::free()));
@@ -108,6 +109,7 @@ fn start_with_isolated_node(tls: Option<&Certificates>) -> Cluster {
         let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
         let mut node = Node::at(name, addresses, &cluster.folder).flags(["--shards=1"]);
         node.set_flag("--data-dir", cluster.folder.join(name).to_str().unwrap());
+        node.set_flag("--cluster-key", shared_key.to_str().unwrap());
         tls.inspect(|tls| tls.secure(&mut node));
         let seeds = cluster.seeds();
         node.add_flags(if name == "a" { vec!["--create"] } else { vec!["--join", &seeds] });
@@ -153,7 +155,6 @@ fn assert_recover_refuses_until_members_are_replaced(
     cluster.nodes[1].kill();
     let addresses = [client, cluster_client, peer, admin.0];
     let mut stranger = Node::at("b", addresses, &folder("recover-stranger")).flags(["--create"]);
-    // Without a key of its own, it would hear from c, and refuse to create a cluster.
     stranger.set_flag("--cluster-key", key_file("recover-stranger", NEW_KEY).to_str().unwrap());
     tls.inspect(|tls| tls.add_flags(&mut stranger));
     stranger.start();

@@ -60,7 +60,8 @@ pub(crate) fn run(flags: &InitFlags, out: &mut dyn Write) -> Result<(), CliError
          gateway/install             for REST; its clients send {folder}/gateway.token\n  \
          backup/install              for a backup every six hours\n  \
          prometheus --config.file=prometheus/prometheus.yml\n\n\
-         Clients verify the nodes with {folder}/ca.crt. The user default has {folder}/node/password.",
+         Clients verify the nodes with {folder}/ca.crt. The user default has \
+         {folder}/node/password.",
         plan.cluster_name
     )
     .map_err(CliError::Output)

@@ -54,7 +54,7 @@ fn pure_code_uses_the_os_crate_only_for_memory() {
     let mut files = product_files();
     files.retain(|file| PURE.iter().any(|folder| file.path.starts_with(&format!("{folder}/"))));
     report(&files, |_, text| {
-        code_lines(text)
+        non_test_lines(text)
             .filter(|(_, line)| line.contains("piccolo_os") && !line.contains("os::memory"))
             .map(|(at, _)| (at, "a system call in pure code".to_owned()))
             .collect()

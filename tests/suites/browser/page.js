@@ -276,7 +276,7 @@ async function showsAFourthJoiningAndPausesItsMoves(page) {
 
 async function asksForThePasswordBeforeAChange(page) {
   // On its cluster port, the password is for node 2 alone.
-  const own = ask("members").members.find(({ name }) => name === "node-2").cluster_client;
+  const own = ask("members").find(({ name }) => name === "node-2").cluster_client;
   const configure = (login, password) =>
     run("redis-cli", "-p", own.split(":")[1], ...login, "CONFIG", "SET", "requirepass", password);
   configure([], "p\u00e4ss");
