@@ -104,7 +104,7 @@ impl Backup {
         self.node.votes = StoredVotes::None;
         // The other members may be restored from copies too.
         self.node.roster.members.iter_mut().for_each(|member| member.features &= !STORES_VOTES);
-        // Whoever reads the backup must not be able to join the running cluster.
+        // With this key, a reader of the backup could join the running cluster.
         if let Some(secret @ Secret::Password(_)) = &mut self.node.roster.secret {
             *secret = Secret::Unstored;
         }

@@ -178,8 +178,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Replaces the secrets, and closes the links whose secret no longer suffices. A rotation of
-    /// the own keys closes none.
+    /// Replaces the secrets, and closes the links whose secret `keyring` revokes. A rotation of
+    /// this node's keys closes no link.
     pub(crate) fn set_keyring(&mut self, context: &mut Context, keyring: Keyring) {
         let earlier = std::mem::replace(&mut self.handshake.keyring, keyring);
         let is_revoked = |link: &Link| {
