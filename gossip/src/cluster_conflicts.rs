@@ -58,6 +58,9 @@ const FOREIGN_MEMBERSHIP_CLAIM_TTL: Duration = Duration::from_secs(5);
 pub(crate) struct ClusterConflicts {
     /// The sender and time of the last unsigned datagram for a member of another cluster.
     pub(crate) unsigned_claim: Option<(SocketAddr, Moment)>,
+    /// Until then, the cluster that this node has created may be a mistake that such a sender can
+    /// reveal.
+    pub(crate) checks_claimants_until: Moment,
     /// Our members whose names now run in another cluster.
     members_in_other_clusters: BTreeMap<String, OtherClusterSighting>,
     /// By the name of a live member: the addresses of other clusters' nodes that have the same

@@ -132,5 +132,6 @@ impl Gossip {
         if let Some((to, id)) = self.conflicts.outranking_claim_sender(now) {
             self.send_introduction(to, id);
         }
+        self.send_check_joins(now);
     }
 }

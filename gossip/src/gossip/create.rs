@@ -9,6 +9,7 @@ use piccolo_schema::time::Moment;
 
 use super::join::ATTEMPTS_PER_CREATE_WAIT;
 use super::merge::UpdateSource;
+use super::unsigned::DEAD_MEMBER_CONTACT_PERIOD;
 use super::{Gossip, LifecyclePhase};
 use crate::member::{Member, common_versions};
 use crate::protocol::message::{Body, Join};
@@ -23,6 +24,7 @@ impl Gossip {
         let until = until.unwrap_or(now + self.config.create_wait);
         if self.seeds.is_empty() || now >= until {
             let locator = self.locator_request.with_defaults();
+            self.conflicts.checks_claimants_until = now + DEAD_MEMBER_CONTACT_PERIOD;
             return self.enter_cluster(now, self.own_proposed_cluster, locator);
         }
         self.phase = LifecyclePhase::Creating { until: Some(until) };

@@ -2,7 +2,8 @@
 //!
 //! A member tells a newcomer without the password why it gets no answer. A new node joins a cluster
 //! that signs nothing, such as one of release 0.7.0, once a seed has passed a
-//! [check](crate::seed_checks).
+//! [check](crate::seed_checks). A node that has just created a cluster stops if a member of such a
+//! cluster lists it, and passes the same check.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
 use super::{Gossip, LifecyclePhase};
+use crate::action::Fatal;
 use crate::member::{Member, State};
 use crate::mismatch::{Mismatch, Refused};
 use crate::protocol::auth::AuthFault;
@@ -25,7 +27,7 @@ use crate::seed_checks::CheckOutcome;
 const CHECK_NAME: &str = "(password-check)";
 
 /// A cluster contacts its dead members more often than this.
-const UNSIGNED_CLAIM_LIFETIME: Duration = Duration::from_mins(1);
+pub(super) const DEAD_MEMBER_CONTACT_PERIOD: Duration = Duration::from_mins(1);
 
 impl Gossip {
     /// Handles a datagram that none of this node's keys opens.
@@ -45,19 +47,51 @@ impl Gossip {
         } else if is_seeking && self.seeds.contains(&from) {
             self.handle_unsigned_seed(now, from, &message)
         } else {
-            let is_foreign = self.cluster.is_some() && message.cluster != self.cluster;
-            if is_foreign && self.is_listed_by_sender(message.to, &message.updates) {
-                self.conflicts.unsigned_claim = Some((from, now));
+            if self.is_from_other_cluster(&message) {
+                self.handle_unsigned_claimant(now, from, &message);
             }
             Err(AuthFault::Key.into())
         }
     }
 
+    /// Handles a member of another cluster, which may list this node or answer its check.
+    fn handle_unsigned_claimant(&mut self, now: Moment, by: SocketAddr, message: &Message) {
+        let accepts = match message.body {
+            // A cluster without a quorum may be what is left of a discarded one.
+            Body::MembershipClaim(0) => return,
+            Body::MembershipClaim(_) => true,
+            Body::Refuse(Refusal::Password { .. }) => false,
+            _ => return self.record_unsigned_claim(now, by, message),
+        };
+        let outcome = self.pending_join.seed_checks.record(by, message.to, accepts);
+        if outcome == CheckOutcome::Passed && self.may_check_claimants(now) {
+            self.stop_with_fatal(Fatal::ForeignCluster { cluster: message.cluster, by });
+        }
+    }
+
+    fn record_unsigned_claim(&mut self, now: Moment, by: SocketAddr, message: &Message) {
+        if self.is_listed_by_sender(message.to, &message.updates) {
+            self.conflicts.unsigned_claim = Some((by, now));
+        }
+        // The id alone may be that of an unrelated node that had this address.
+        let lists_name = self.is_listed_by_sender(NodeId::NONE, &message.updates);
+        if lists_name && self.may_check_claimants(now) && self.conflicting_names(message).is_none()
+        {
+            self.start_check(now, by, message.cluster);
+        }
+    }
+
+    /// The proofs of a check allow guessing the password, so few nodes offer them to a sender that
+    /// is no seed, and only briefly.
+    fn may_check_claimants(&self, now: Moment) -> bool {
+        now < self.conflicts.checks_claimants_until && self.table.iter().len() == 1
+    }
+
     /// A member of another cluster that signs nothing, and has lately taken this node for one of
-    /// its own. Any host can say so, and so this node does not stop.
+    /// its own. Any host can say so.
     pub fn unsigned_claimant(&self, now: Moment) -> Option<SocketAddr> {
         let (by, at) = self.conflicts.unsigned_claim?;
-        (now.since(at) < UNSIGNED_CLAIM_LIFETIME).then_some(by)
+        (now.since(at) < DEAD_MEMBER_CONTACT_PERIOD).then_some(by)
     }
 
     /// Runs with the join attempts of a new node that no seed has answered: asks for seeds that
@@ -69,9 +103,15 @@ impl Gossip {
         for seed in self.seeds.clone() {
             self.send_unsigned(seed, self.bare_message(NodeId::NONE, Body::Ping(0)));
         }
+        self.send_check_joins(now);
+    }
+
+    /// Sends the unanswered joins of all checks.
+    pub(super) fn send_check_joins(&mut self, now: Moment) {
         for (seed, id, is_right) in self.pending_join.seed_checks.due_joins(now) {
             let proofs = self.proofs_for_check(id, is_right);
             let message = Message {
+                cluster: ClusterId::NONE,
                 from: id,
                 from_name: CHECK_NAME.to_owned(),
                 updates: vec![Member { id, name: CHECK_NAME.to_owned(), ..self.me().clone() }],
@@ -109,7 +149,11 @@ impl Gossip {
         let refused = Refused { by: seed, mismatch: Mismatch::Password };
         let (accepts, is_serving) = match message.body {
             Body::Ack { .. } if message.to == self.id => {
-                self.start_seed_check(now, message.cluster, &refused);
+                // Until it has passed, the seed counts as refusing this node, which so creates no
+                // cluster.
+                let ttl = self.config.founder_silence;
+                self.pending_join.refusals.record(now, &refused, message.cluster, false, ttl);
+                self.start_check(now, seed, message.cluster);
                 return Ok(());
             }
             Body::Refuse(Refusal::Password { is_serving }) if message.to == self.id => {
@@ -130,12 +174,10 @@ impl Gossip {
         Ok(())
     }
 
-    /// Until it has passed, the seed counts as refusing this node, which so creates no cluster.
-    fn start_seed_check(&mut self, now: Moment, cluster: ClusterId, refused: &Refused) {
+    fn start_check(&mut self, now: Moment, address: SocketAddr, cluster: ClusterId) {
         let Some(keys) = &self.authenticator.keyring().own else { return };
-        let ttl = self.config.founder_silence;
-        self.pending_join.refusals.record(now, refused, cluster, false, ttl);
-        self.pending_join.seed_checks.start((refused.by, cluster), (self.id, keys), now + ttl);
+        let expires_at = now + self.config.founder_silence;
+        self.pending_join.seed_checks.start((address, cluster), (self.id, keys), expires_at);
     }
 
     fn bare_message(&self, to: NodeId, body: Body) -> Message {

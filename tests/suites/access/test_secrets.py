@@ -33,6 +33,10 @@ def assert_refused(seed, *flags, program=PICCOLO):
     assert "stranger" not in seed.admin("/v1/cluster/members")[1]
 
 
+def first_line_of_status(node):
+    return command(node, "status").stdout.splitlines()[0]
+
+
 def roll(nodes, *flags, passwords=(PASSWORD,)):
     """Restarts each node while a client of another one writes."""
     for node, other in zip(nodes, [*nodes[1:], nodes[0]], strict=True):
@@ -62,8 +66,8 @@ def test_a_cluster_gets_a_password_then_another_and_then_a_key(tmp_path):
         assert_refused(nodes[0], FLAG)
 
         login(nodes[0], "second").call("CONFIG", "SET", "requirepass", "third")
-        first_line = command(nodes[1], "status").stdout.splitlines()[0]
-        assert "a command has replaced" in first_line and "--cluster-key" in first_line
+        assert until(PATIENCE, lambda: "a command has replaced" in first_line_of_status(nodes[1]))
+        assert "--cluster-key" in first_line_of_status(nodes[1])
         roll(nodes, "--requirepass=third", f"--cluster-key={key}", passwords=("third",))
         assert [first_finding(node) for node in nodes] == ["", "", ""]
 
@@ -71,7 +75,7 @@ def test_a_cluster_gets_a_password_then_another_and_then_a_key(tmp_path):
 def test_status_says_that_a_password_from_a_command_does_not_close_the_peer_port():
     with started(1) as [node]:
         node.connect().call("CONFIG", "SET", "requirepass", PASSWORD)
-        assert "any host can join" in command(node, "status").stdout.splitlines()[0]
+        assert until(PATIENCE, lambda: "any host can join" in first_line_of_status(node))
 
 
 @pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
@@ -90,12 +94,13 @@ def test_a_released_cluster_closes_after_its_upgrade_and_rotates_its_password(ha
 
 
 @pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
-def test_a_node_that_creates_a_cluster_beside_its_released_members_names_them():
+def test_a_node_that_creates_a_cluster_beside_its_released_members_exits():
     with started(3, FLAG, program=os.environ["PICCOLO_RELEASED"], has_disks=False) as [node, *_]:
         node.kill()
         node.command[0] = PICCOLO
         node.start()
-        assert until(PATIENCE, lambda: node.is_ready() and "another cluster" in first_finding(node))
+        assert node.process.wait(PATIENCE) != 0
+        assert "--join" in node.log.read_text().splitlines()[-1]
 
 
 @pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")

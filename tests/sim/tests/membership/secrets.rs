@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use piccolo_gossip::{Event, Gossip, Keys, Mismatch, Secret, Start};
+use piccolo_gossip::{Event, Fatal, Gossip, Keys, Mismatch, Secret, Start};
 use piccolo_schema::features::{RELEASE_0_8, SUPPORTED};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_sim::for_seeds;
@@ -209,6 +209,32 @@ fn a_bootstrap_node_creates_no_cluster_beside_one_that_it_cannot_join_at_once() 
             start(&mut world, Password(1), how);
             world.run(seconds(20));
             assert_eq!(world.clusters(), [ClusterId(1)], "{members:?}");
+        }
+    });
+}
+
+/// Restarts a member of 0.7.0 with `--create` on an empty directory, and without seeds.
+fn upgrade_with_create(seed: u64, flags: Flags) -> World {
+    let mut world = form(seed, Released(1));
+    world.crash(0);
+    let downtime = seconds(world.rng.random_range(0..60));
+    world.run(downtime);
+    configure(&mut world, 0, flags);
+    world.nodes[0].seeds.clear();
+    world.start(0, Start::Create(ClusterId(2)));
+    world
+}
+
+#[test]
+fn only_released_members_with_its_password_stop_a_node_that_was_upgraded_with_create() {
+    let test = "only_released_members_with_its_password_stop_a_node_that_was_upgraded_with_create";
+    for_seeds(test, 0..32, |seed| {
+        for (flags, stops) in [(Password(1), true), (Password(2), false)] {
+            let mut world = upgrade_with_create(seed, flags);
+            world.run(seconds(60));
+            let is_claimed = |it: &Event| matches!(it, Event::Fatal(Fatal::ForeignCluster { .. }));
+            assert_eq!(world.nodes[0].events.iter().any(is_claimed), stops, "{flags:?}");
+            assert!(!world.nodes[1..].iter().flat_map(|it| &it.events).any(is_stop));
         }
     });
 }
