@@ -36,6 +36,9 @@ impl Addresses {
         let host = match &settings.host {
             Some(host) if host.is_auto() => lookup.own_address()?,
             Some(host) => lookup.resolve_listen_address("host", &host.with_port(PEER_PORT))?.ip(),
+            None if settings.peer.is_none() && lookup.are_seeds_remote() => {
+                return Err(ConfigError::RemoteSeeds);
+            }
             None => LOOPBACK,
         };
         // Listen on the wildcard address, so that local clients can still use localhost.

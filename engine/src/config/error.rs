@@ -62,6 +62,12 @@ pub(crate) enum ConfigError {
         /// The address that it resolves to.
         ip: IpAddr,
     },
+    /// A node that listens only on loopback is to join nodes on other machines.
+    #[error(
+        "--join names only other machines, but without --host this node listens only on 127.0.0.1: \
+         give --host auto, or this machine's name or address"
+    )]
+    RemoteSeeds,
     /// The configuration file is refused.
     #[error(transparent)]
     File(#[from] FileError),

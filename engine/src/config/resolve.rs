@@ -115,6 +115,13 @@ impl HostResolver<'_> {
         target.and_then(|ip| self.network.source_ip_for(ip)).ok_or(ConfigError::NoRoute)
     }
 
+    /// Whether there are seeds, and all are known to be on other machines.
+    pub(super) fn are_seeds_remote(&self) -> bool {
+        let is_remote = |ip: IpAddr| !ip.is_loopback() && !self.network.is_local_ip(ip);
+        !self.seeds.is_empty()
+            && self.seeds.iter().all(|seed| self.best_address(seed).is_some_and(is_remote))
+    }
+
     /// Whether a seed may be this machine, which others reach at `advertised`. A name and an IP
     /// address always count as a possible match: a container's name resolves only after a while.
     pub(super) fn may_be_in_seed_list(&self, host: &Host, advertised: IpAddr) -> bool {

@@ -85,3 +85,9 @@ fn the_directory_of_another_host_is_not_taken() {
         );
     }
 }
+
+#[test]
+fn a_node_on_loopback_refuses_to_wait_for_other_machines() {
+    assert!(refusal("--join 192.0.2.1:7380").contains("give --host auto"));
+    assert!(config("--join 192.0.2.1:7380,127.0.0.1:7480").peer.ip().is_loopback());
+}
