@@ -70,13 +70,14 @@ impl Config {
         let requests =
             count("requests-max", settings.requests_max, 4096, IN_FLIGHT_REQUESTS_MAX, "requests")?;
         let bodies = count("bodies-max", settings.bodies_max, 64, 4096, "bodies")?;
+        let node_password = validate_node_password(settings.node_password, needs_login)?;
         let mut config = Self {
             listen,
             nodes: nodes(settings.nodes)?,
             token,
             read_token,
             cors_origins,
-            node_password: validate_node_password(settings.node_password)?,
+            node_password,
             body_bytes_max: bytes,
             connections_max: connections,
             requests_max: requests,
@@ -111,12 +112,6 @@ impl Config {
             server_tls: None,
             client_tls: None,
         };
-        if config.node_password.is_some() && !needs_login {
-            return Err(ConfigError::Security(
-                "--node-password would give every caller the keys without a password: set --token \
-                 too, or --users require",
-            ));
-        }
         config.load_tls()?;
         Ok(config)
     }
@@ -166,13 +161,20 @@ fn validate_token(
     }
 }
 
-/// Checks only that the password has 1 to `CREDENTIAL_BYTES_MAX` bytes.
 /// Any characters are allowed, since the password is never put in an HTTP header.
-fn validate_node_password(given: Option<String>) -> Result<Option<String>, ConfigError> {
-    if given.as_ref().is_none_or(|text| (1..=CREDENTIAL_BYTES_MAX).contains(&text.len())) {
-        Ok(given)
-    } else {
-        Err(ConfigError::BadPassword { bytes_max: CREDENTIAL_BYTES_MAX })
+fn validate_node_password(
+    given: Option<String>,
+    needs_login: bool,
+) -> Result<Option<String>, ConfigError> {
+    match &given {
+        Some(text) if !(1..=CREDENTIAL_BYTES_MAX).contains(&text.len()) => {
+            Err(ConfigError::BadPassword { bytes_max: CREDENTIAL_BYTES_MAX })
+        }
+        Some(_) if !needs_login => Err(ConfigError::Security(
+            "--node-password would give every caller the keys without a password: set --token \
+             too, or --users require",
+        )),
+        _ => Ok(given),
     }
 }
 

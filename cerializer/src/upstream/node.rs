@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
-use piccolo_schema::kv::Op;
+use piccolo_schema::kv::{Op, Reason};
 use tokio::sync::Mutex;
 
-use super::answer::{Answer, Failure};
+use super::answer::{Answer, Failure, is_permission_denied};
 use super::body_connection::BodyConnection;
 use super::channel::{Channel, Endpoint};
 use super::connector::Connector;
@@ -298,6 +298,12 @@ impl Node {
         let failure = match failure {
             Failure::Connect(why) if why == HANDSHAKE_TIMEOUT_MESSAGE => {
                 Failure::Connect(self.with_likely_cause(&why))
+            }
+            Failure::Refused { reason: reason @ Reason::Unauthorised, detail }
+                if self.connector.session.is_none() && !is_permission_denied(&detail) =>
+            {
+                let detail = format!("{detail}; check the gateway's --node-password");
+                Failure::Refused { reason, detail }
             }
             other => other,
         };

@@ -79,8 +79,8 @@ impl Access {
             Some(token) => refuse_without_valid_token(request, token),
             None if from.to_canonical().is_loopback() => refuse_unknown_host(request, members),
             None => {
-                let detail = "this path is served only to loopback clients: connect from the \
-                              node's machine, or start the node with --admin-token FILE";
+                let detail = "this path is served only to loopback clients: connect to 127.0.0.1 \
+                              on the node's machine, or start the node with --admin-token FILE";
                 Some(problem(StatusCode::FORBIDDEN, detail))
             }
         }
@@ -96,7 +96,10 @@ fn refuse_without_valid_token<B>(request: &Request<B>, token: &Token) -> Option<
     let detail = match request.headers().get(AUTHORIZATION) {
         Some(_) if carries(request, token) => return None,
         Some(_) => "wrong token: send the token that the node last read from --admin-token",
-        None => "a token is needed: give --admin-token FILE, or `Authorization: Bearer TOKEN`",
+        None => {
+            "a token is needed: give --admin-token FILE or the node's --config, or send \
+             `Authorization: Bearer TOKEN`"
+        }
     };
     let mut reply = problem(StatusCode::UNAUTHORIZED, detail);
     let challenge = HeaderValue::from_static("Bearer realm=\"piccolo\"");

@@ -25,8 +25,8 @@ pub(super) fn refusal<B>(request: &Request<B>, users: &SharedUsers) -> Option<Re
     let (status, detail) = match users.check_administrator(user, password).err()? {
         _ if given.is_none() => (
             StatusCode::UNAUTHORIZED,
-            "a change needs the password: set PICCOLO_REQUIREPASS, give --config, or send Basic \
-             credentials",
+            "a change needs the password: use a loopback address, and set PICCOLO_REQUIREPASS, \
+             give --config, or send Basic credentials",
         ),
         LoginFault::WrongCredentials => (
             StatusCode::UNAUTHORIZED,

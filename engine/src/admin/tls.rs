@@ -81,7 +81,8 @@ impl AdminTls {
             }
             Err(AcceptError::ClearText(socket)) => {
                 report(Failure::ClearText);
-                let detail = "this port requires TLS: use https://";
+                let detail = "this port requires TLS: use https://, or give `piccolo` the node's \
+                              --config";
                 refuse(socket, &encode_problem(StatusCode::BAD_REQUEST, detail)).await;
             }
         }
