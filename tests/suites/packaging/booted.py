@@ -19,10 +19,28 @@ from tests.suites.packaging.system_folder import attempt, make, shell
 checks = Checks()
 
 
+class Machine:
+    """Runs scripts in a booted system."""
+
+    def __init__(self, prefix):
+        self.prefix = prefix
+
+    def run(self, script):
+        return attempt(f"{self.prefix} {shlex.quote(script)}")
+
+    def does(self, what, script):
+        done = self.run(script)
+        failed = done.returncode != 0
+        checks.holds(f"{what}: {done.stdout}" if failed else what, not failed)
+
+    def soon(self, what, script, text):
+        checks.holds(what, until(PATIENCE, lambda: text in self.run(script).stdout))
+
+
 @contextlib.contextmanager
 def own_control_group():
     """A new cgroup: systemd creates its cgroups below it, and sees no others."""
-    shell("mount -t cgroup2 cgroup2 /sys/fs/cgroup")
+    shell("findmnt -t cgroup2 /sys/fs/cgroup || mount -t cgroup2 cgroup2 /sys/fs/cgroup")
     group = Path(tempfile.mkdtemp(prefix="piccolo-", dir="/sys/fs/cgroup"))
     try:
         yield group
@@ -32,29 +50,23 @@ def own_control_group():
 
 
 @contextlib.contextmanager
-def booted(place):
-    """Boots systemd in `place`, and yields a function that runs a script inside."""
+def booted(place, network="--private-network"):
+    """Boots systemd in `place`, and yields that machine."""
     # A machine without an id takes this for its first boot, and enables every unit there is.
     shell(f"ln -s ../usr/lib/os-release {place}/etc/; systemd-machine-id-setup --root={place}")
-    boot = "systemd-nspawn --quiet --register=no --keep-unit --private-network --console=passive"
+    boot = f"systemd-nspawn --quiet --register=no --keep-unit {network} --console=passive"
     with own_control_group() as group:
         start = f"echo $$ >{group}/cgroup.procs; exec {boot} --boot --directory={place}"
         first = f"pgrep --parent {subprocess.Popen(['bash', '-ec', start]).pid} --exact systemd"
         assert until(PATIENCE, lambda: attempt(first).stdout), "systemd does not start"
         inside = f"nsenter --target {shell(first)} --all --root --wd bash -ec"
-        yield lambda script: attempt(f"{inside} {shlex.quote(script)}")
+        machine = Machine(inside)
+        machine.soon("systemd has booted", "systemctl is-active basic.target && echo up", "up")
+        yield machine
 
 
-def use(run, install):
-    def soon(what, script, text):
-        checks.holds(what, until(PATIENCE, lambda: text in run(script).stdout))
-
-    def does(what, script):
-        done = run(script)
-        failed = done.returncode != 0
-        checks.holds(f"{what}: {done.stdout}" if failed else what, not failed)
-
-    soon("systemd has booted", "systemctl is-active basic.target | grep -x active", "active")
+def use(machine, install):
+    run, does, soon = machine.run, machine.does, machine.soon
     does("it is installed", f"{install}\nsystemctl daemon-reload")
     soon("nothing starts by itself", "systemctl is-active piccolo", "inactive")
     does("the guide's lines start it", example("start no service").replace("sudo ", ""))
@@ -88,8 +100,8 @@ def main(kind, folder):
         "programs": ({"/target/release": folder, "/deploy": ROOT / "deploy"}, by_hand()),
         "packages": ({"/packages": folder}, INSTALL),
     }[kind]
-    with booted(make(shown)) as run:
-        use(run, install)
+    with booted(make(shown)) as machine:
+        use(machine, install)
     checks.end()
 
 

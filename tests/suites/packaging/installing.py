@@ -3,7 +3,8 @@ also under systemd. Needs root and `tests/setup --full`.
 
   git     `cargo install --git` of the last commit, by the names that people type
   crates  `cargo package`, and `cargo install` from nothing but the packed files
-  deb     Debian packages of --programs: installed, upgraded, purged and installed again
+  deb     Debian packages of --programs: installed, upgraded, purged and installed again; and a
+          cluster from `piccolo init`
 
 Builds are not optimized, and share their third-party crates in target/installing.
 
@@ -89,6 +90,8 @@ def main():
             made = parts[name](Path(work), options)
             for tool in ("installed", "booted"):
                 run(*ISOLATED, sys.executable, "-m", f"tests.suites.packaging.{tool}", *made)
+            if name == "deb":
+                run(*ISOLATED, sys.executable, "-m", "tests.suites.packaging.booted_cluster", work)
         print(f"{name}: passed in {time.monotonic() - began:.0f} s", flush=True)
 
 

@@ -35,13 +35,19 @@ def make(shown):
     os.environ.clear()
     os.environ["PATH"] = PATH
     os.umask(0o022)
-    shell(f"mount -t tmpfs tmpfs /run; mkdir {PLACE}; mount -t tmpfs -o mode=755 tmpfs {PLACE}")
-    os.chdir(PLACE)
+    shell("mount -t tmpfs tmpfs /run")
+    return add(PLACE, shown)
+
+
+def add(place, shown):
+    """Creates a further one at `place`, and returns that path."""
+    shell(f"mkdir {place}; mount -t tmpfs -o mode=755 tmpfs {place}")
+    os.chdir(place)
     shell(LAYOUT)
-    for place, folder in shown.items():
-        os.makedirs(f".{place}", exist_ok=True)
-        subprocess.run(["mount", "--bind", "-o", "ro", folder, f".{place}"], check=True)
-    return PLACE
+    for path, folder in shown.items():
+        os.makedirs(f".{path}", exist_ok=True)
+        subprocess.run(["mount", "--bind", "-o", "ro", folder, f".{path}"], check=True)
+    return place
 
 
 def enter(shown):
