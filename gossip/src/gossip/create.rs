@@ -9,7 +9,7 @@ use piccolo_schema::time::Moment;
 
 use super::join::ATTEMPTS_PER_CREATE_WAIT;
 use super::merge::UpdateSource;
-use super::unsigned::DEAD_MEMBER_CONTACT_PERIOD;
+use super::unsigned::CLAIM_DELAY_MAX;
 use super::{Gossip, LifecyclePhase};
 use crate::member::{Member, common_versions};
 use crate::protocol::message::{Body, Join};
@@ -24,7 +24,7 @@ impl Gossip {
         let until = until.unwrap_or(now + self.config.create_wait);
         if self.seeds.is_empty() || now >= until {
             let locator = self.locator_request.with_defaults();
-            self.conflicts.checks_claimants_until = now + DEAD_MEMBER_CONTACT_PERIOD;
+            self.conflicts.checks_claimants_until = now + CLAIM_DELAY_MAX;
             return self.enter_cluster(now, self.own_proposed_cluster, locator);
         }
         self.phase = LifecyclePhase::Creating { until: Some(until) };

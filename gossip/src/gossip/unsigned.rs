@@ -26,8 +26,8 @@ use crate::seed_checks::CheckOutcome;
 /// The sender's name in the joins of a check. A seed compares no passwords for a member's name.
 const CHECK_NAME: &str = "(password-check)";
 
-/// A cluster contacts its dead members more often than this.
-pub(super) const DEAD_MEMBER_CONTACT_PERIOD: Duration = Duration::from_mins(1);
+/// A cluster contacts each of its absent members several times within this time.
+pub(super) const CLAIM_DELAY_MAX: Duration = Duration::from_mins(1);
 
 impl Gossip {
     /// Handles a datagram that none of this node's keys opens.
@@ -54,30 +54,33 @@ impl Gossip {
         }
     }
 
-    /// Handles a member of another cluster, which may list this node or answer its check.
+    /// Handles a member of another cluster as for any [conflict](crate::cluster_conflicts), except
+    /// that its claim counts only once it has passed a check. Only release 0.7.0 sends this.
     fn handle_unsigned_claimant(&mut self, now: Moment, by: SocketAddr, message: &Message) {
+        let is_listed = self.is_listed_by_sender(message.to, &message.updates);
+        if is_listed {
+            self.conflicts.unsigned_claim = Some((by, now));
+        }
+        if !self.may_check_claimants(now) || self.conflicting_names(message).is_some() {
+            return;
+        }
         let accepts = match message.body {
             // A cluster without a quorum may be what is left of a discarded one.
             Body::MembershipClaim(0) => return,
+            Body::MembershipClaim(_) if message.to == self.id => {
+                return self.start_check(now, by, message.cluster);
+            }
             Body::MembershipClaim(_) => true,
             Body::Refuse(Refusal::Password { .. }) => false,
-            _ => return self.record_unsigned_claim(now, by, message),
+            _ if is_listed => {
+                let ping = self.bare_message(message.from, Body::Ping(0));
+                return self
+                    .send_unsigned(by, Message { updates: vec![self.me().clone()], ..ping });
+            }
+            _ => return,
         };
-        let outcome = self.pending_join.seed_checks.record(by, message.to, accepts);
-        if outcome == CheckOutcome::Passed && self.may_check_claimants(now) {
+        if self.pending_join.seed_checks.record(by, message.to, accepts) == CheckOutcome::Passed {
             self.stop_with_fatal(Fatal::ForeignCluster { cluster: message.cluster, by });
-        }
-    }
-
-    fn record_unsigned_claim(&mut self, now: Moment, by: SocketAddr, message: &Message) {
-        if self.is_listed_by_sender(message.to, &message.updates) {
-            self.conflicts.unsigned_claim = Some((by, now));
-        }
-        // The id alone may be that of an unrelated node that had this address.
-        let lists_name = self.is_listed_by_sender(NodeId::NONE, &message.updates);
-        if lists_name && self.may_check_claimants(now) && self.conflicting_names(message).is_none()
-        {
-            self.start_check(now, by, message.cluster);
         }
     }
 
@@ -91,7 +94,7 @@ impl Gossip {
     /// its own. Any host can say so.
     pub fn unsigned_claimant(&self, now: Moment) -> Option<SocketAddr> {
         let (by, at) = self.conflicts.unsigned_claim?;
-        (now.since(at) < DEAD_MEMBER_CONTACT_PERIOD).then_some(by)
+        (now.since(at) < CLAIM_DELAY_MAX).then_some(by)
     }
 
     /// Runs with the join attempts of a new node that no seed has answered: asks for seeds that

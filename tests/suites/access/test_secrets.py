@@ -94,9 +94,10 @@ def test_a_released_cluster_closes_after_its_upgrade_and_rotates_its_password(ha
 
 
 @pytest.mark.skipif("PICCOLO_RELEASED" not in os.environ, reason="needs the released program")
-def test_a_node_that_creates_a_cluster_beside_its_released_members_exits():
+@pytest.mark.parametrize("end", [Node.stop, Node.kill])
+def test_a_node_that_creates_a_cluster_beside_its_released_members_exits(end):
     with started(3, FLAG, program=os.environ["PICCOLO_RELEASED"], has_disks=False) as [node, *_]:
-        node.kill()
+        end(node)
         node.command[0] = PICCOLO
         node.start()
         assert node.process.wait(PATIENCE) != 0

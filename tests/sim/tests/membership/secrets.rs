@@ -216,6 +216,13 @@ fn a_bootstrap_node_creates_no_cluster_beside_one_that_it_cannot_join_at_once() 
 /// Restarts a member of 0.7.0 with `--create` on an empty directory, and without seeds.
 fn upgrade_with_create(seed: u64, flags: Flags) -> World {
     let mut world = form(seed, Released(1));
+    if seed.is_multiple_of(2) {
+        // It is stopped for a restart, as by SIGTERM.
+        world.with_gossip(0, |gossip, now| gossip.leave(now, true));
+        world.run(seconds(1));
+        world.with_gossip(0, Gossip::finish_leave);
+        world.run(seconds(1));
+    }
     world.crash(0);
     let downtime = seconds(world.rng.random_range(0..60));
     world.run(downtime);
