@@ -39,7 +39,7 @@ use piccolo_program::password;
 use piccolo_store::Policy;
 use piccolo_wal::DiskSettings;
 
-pub(crate) use addresses::{ADMIN_PORT, AdvertisedHosts};
+pub(crate) use addresses::{ADMIN_PORT, AdvertisedHosts, CLIENT_PORT};
 pub(crate) use container::ContainerLimits;
 pub(crate) use error::ConfigError;
 pub(crate) use flags::Pin;

@@ -1,5 +1,5 @@
-//! `--config` for the commands that use the admin port: a node's configuration file supplies the
-//! flags with which to reach that node.
+//! `--config` for `piccolo call` and the commands that use the admin port: a node's configuration
+//! file supplies the flags with which to reach that node.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -7,12 +7,17 @@ use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, CommandFactory, value_parser};
+use piccolo_program::password;
 use piccolo_tls::AuthClients;
 
 use super::{CommandLine, help};
-use crate::config::{ADMIN_PORT, Address, GivenSettings, Host, file};
+use crate::config::{ADMIN_PORT, Address, CLIENT_PORT, GivenSettings, Host, file};
 
 const FLAG_ID: &str = "node-config";
+const CALL: &str = "call";
+
+/// The name of each flag, and its value unless the flag is not needed.
+type Flags = Vec<(&'static str, Option<String>)>;
 
 /// Parses a command line of `piccolo`. The file of `--config` fills in the flags that neither the
 /// command line nor the environment gives.
@@ -46,26 +51,38 @@ pub(crate) fn parse_arguments(mut words: Vec<OsString>) -> Result<ArgMatches, cl
             || flag_named(command, long)
                 .is_some_and(|flag| given.contains_id(flag.get_id().as_str()))
     };
-    let flags = connection_flags(&settings, is_given);
+    let flags = if command.get_name() == CALL {
+        if is_given("address") {
+            // The node's password must not go to another server.
+            let text = "give either --config or an address, not both";
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
+        }
+        call_flags(&settings).map_err(|why| clap::Error::raw(ErrorKind::Io, why))?
+    } else {
+        admin_flags(&settings, is_given)
+    };
+    let missing = flags.into_iter().filter(|(long, _)| !is_given(long));
+    let flags = missing.filter_map(|(long, value)| Some(format!("--{long}={}", value?).into()));
     // Next to `--config`, they belong to the same subcommand and precede any `--`.
     let at = words.iter().take_while(|it| !it.as_encoded_bytes().starts_with(b"--config")).count();
     words.splice(at..at, flags);
     CommandLine::command().try_get_matches_from(words)
 }
 
-/// Adds `--config` to the command and its subcommands, wherever they have `--admin`.
+/// Adds `--config` to `piccolo call`, and to each command or subcommand that has `--admin`.
 pub(super) fn add_flag(command: Command) -> Command {
     let command = command.mut_subcommands(add_flag);
-    let (Some(admin), None) = (flag_named(&command, "admin"), flag_named(&command, "config"))
-    else {
+    let address =
+        flag_named(&command, if command.get_name() == CALL { "address" } else { "admin" });
+    let (Some(address), None) = (address, flag_named(&command, "config")) else {
         return command;
     };
     let flag = Arg::new(FLAG_ID)
         .long("config")
         .value_name("FILE")
         .value_parser(value_parser!(PathBuf))
-        .global(admin.is_global_set())
-        .help("Take the admin address, the secrets and the TLS files from a node's TOML file");
+        .global(address.is_global_set())
+        .help("Take the address, the secrets and the TLS files from a node's TOML file");
     command.arg(flag)
 }
 
@@ -85,30 +102,53 @@ fn find_flag<'a>(
     find_flag(command.find_subcommand(name)?, matches)
 }
 
-/// The flags that reach a node with these settings, except those that are given already.
-fn connection_flags(settings: &GivenSettings, is_given: impl Fn(&str) -> bool) -> Vec<OsString> {
-    let text = |path: &PathBuf| path.display().to_string();
+/// The flags that reach the admin port of a node with these settings.
+fn admin_flags(settings: &GivenSettings, is_given: impl Fn(&str) -> bool) -> Flags {
     let scheme = if settings.has_certificate() { "https://" } else { "" };
     let has_token = settings.admin_token.is_some() || is_given("admin-token");
-    // The node's private key is read only if needed, since few users may read it.
-    let needs_certificate =
-        settings.tls_auth_clients == Some(AuthClients::Yes) && !is_given("tls-cert");
-    let address = admin_address(settings, has_token);
+    let address = local_address(settings, settings.admin.as_ref(), ADMIN_PORT, has_token);
     let is_tls_to_own_ip =
         settings.has_certificate() && matches!(address, Address::Known(_)) && !is_given("admin");
     let needs_password = !has_token && !is_given("requirepass") && !is_given("requirepass-file");
-    let flags = [
+    let mut flags = vec![
         ("admin", Some(format!("{scheme}{address}"))),
         ("tls-server-name", host_name(settings).filter(|_| is_tls_to_own_ip)),
-        ("admin-token", settings.admin_token.as_ref().map(text)),
+        ("admin-token", text(settings.admin_token.as_ref())),
         ("requirepass", settings.requirepass.clone().filter(|_| needs_password)),
-        ("requirepass-file", settings.password_file.as_ref().filter(|_| needs_password).map(text)),
-        ("tls-ca", settings.tls_ca.as_ref().map(text)),
-        ("tls-cert", settings.tls_cert.as_ref().filter(|_| needs_certificate).map(text)),
-        ("tls-key", settings.tls_key.as_ref().filter(|_| needs_certificate).map(text)),
+        ("requirepass-file", text(settings.password_file.as_ref()).filter(|_| needs_password)),
     ];
-    let missing = flags.into_iter().filter(|(long, _)| !is_given(long));
-    missing.filter_map(|(long, value)| Some(format!("--{long}={}", value?).into())).collect()
+    flags.extend(tls_flags(settings, is_given("tls-cert")));
+    flags
+}
+
+/// The flags that reach its client port. Fails if its password file is unusable.
+fn call_flags(settings: &GivenSettings) -> Result<Flags, String> {
+    let scheme = if settings.has_certificate() { "rediss://" } else { "redis://" };
+    let address = local_address(settings, settings.client.as_ref(), CLIENT_PORT, true);
+    let read =
+        |file: &PathBuf| password::read(file).map_err(|why| format!("{}: {why}", file.display()));
+    let password = settings.password_file.as_ref().map(read).transpose()?;
+    let mut flags = vec![
+        ("address", Some(format!("{scheme}{address}"))),
+        ("password", password.or_else(|| settings.requirepass.clone())),
+    ];
+    flags.extend(tls_flags(settings, false));
+    Ok(flags)
+}
+
+fn tls_flags(settings: &GivenSettings, is_certificate_given: bool) -> Flags {
+    // The node's private key is read only if needed, since few users may read it.
+    let needs_certificate =
+        settings.tls_auth_clients == Some(AuthClients::Yes) && !is_certificate_given;
+    vec![
+        ("tls-ca", text(settings.tls_ca.as_ref())),
+        ("tls-cert", text(settings.tls_cert.as_ref()).filter(|_| needs_certificate)),
+        ("tls-key", text(settings.tls_key.as_ref()).filter(|_| needs_certificate)),
+    ]
+}
+
+fn text(path: Option<&PathBuf>) -> Option<String> {
+    path.map(|path| path.display().to_string())
 }
 
 /// The name by which clients know the node, and which its certificate therefore has.
@@ -122,10 +162,16 @@ fn host_name(settings: &GivenSettings) -> Option<String> {
     (!is_auto && piccolo_tls::server_name(name).is_ok()).then(|| name.clone())
 }
 
-/// Prefers `host`, which a certificate names. Without a token, a node serves only loopback.
-fn admin_address(settings: &GivenSettings, has_token: bool) -> Address {
-    let (loopback, port): (IpAddr, _) = match &settings.admin {
-        None => (Ipv4Addr::LOCALHOST.into(), ADMIN_PORT),
+/// The address at which the node's machine reaches a `listener`. Prefers `host`, which a
+/// certificate names, if the port `serves_host`: without a token, the admin port does not.
+fn local_address(
+    settings: &GivenSettings,
+    listener: Option<&Address>,
+    default_port: u16,
+    serves_host: bool,
+) -> Address {
+    let (loopback, port): (IpAddr, _) = match listener {
+        None => (Ipv4Addr::LOCALHOST.into(), default_port),
         Some(Address::Known(at)) if at.ip() == Ipv4Addr::UNSPECIFIED => {
             (Ipv4Addr::LOCALHOST.into(), at.port())
         }
@@ -136,7 +182,7 @@ fn admin_address(settings: &GivenSettings, has_token: bool) -> Address {
     };
     let at_host = settings.host.as_ref().filter(|it| !it.is_auto()).map(|it| it.with_port(port));
     at_host
-        .filter(|at| has_token || !at.is_non_loopback())
+        .filter(|at| serves_host || !at.is_non_loopback())
         .unwrap_or_else(|| Host::Ip(loopback).with_port(port))
 }
 
@@ -186,7 +232,8 @@ mod tests {
                 admin: admin.parse().ok(),
                 ..GivenSettings::default()
             };
-            assert_eq!(admin_address(&settings, has_token).to_string(), expected);
+            let address = local_address(&settings, settings.admin.as_ref(), ADMIN_PORT, has_token);
+            assert_eq!(address.to_string(), expected);
         }
     }
 }

@@ -7,7 +7,7 @@ use super::host::{Address, Host};
 use super::resolve::{HostResolver, wildcard_ip_of_same_family};
 use super::{GivenSettings, ServeConfig, standalone};
 
-const CLIENT_PORT: u16 = 7379;
+pub(crate) const CLIENT_PORT: u16 = 7379;
 const PEER_PORT: u16 = 7380;
 pub(crate) const ADMIN_PORT: u16 = 7381;
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
