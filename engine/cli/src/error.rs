@@ -385,7 +385,9 @@ fn unreachable_advice(address: &str) -> &'static str {
     if address == DEFAULT_ADMIN_ADDRESS {
         " (is it running? use --admin ADDR); to get an admin port, `redis-server` needs \
          --piccolo-admin ADDR, and `serve --standalone` needs --admin ADDR"
-    } else if address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback()) {
+    } else if address.starts_with("localhost:")
+        || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+    {
         " (is it running? use --admin ADDR)"
     } else {
         " (is it running? use --admin ADDR); without --admin-token, a node serves only its own \

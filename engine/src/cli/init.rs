@@ -4,6 +4,7 @@ mod files;
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
+use std::net::ToSocketAddrs;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -47,6 +48,10 @@ pub(crate) fn run(flags: &InitFlags, out: &mut dyn Write) -> Result<(), CliError
         };
         failed(io::Error::new(error.kind(), format!("{}: {error}{advice}", folder.display())))
     })?;
+    for host in hosts.iter().chain(gateways).filter(|it| !resolves(it)) {
+        let advice = "create its DNS record, or delete the folder and correct the name";
+        writeln!(out, "Warning: {host} does not resolve: {advice}.\n").map_err(CliError::Output)?;
+    }
     let folder = folder.display().to_string();
     let folder = quoted(folder.trim_end_matches('/'));
     let hosts = hosts.iter().map(Host::to_string).collect::<Vec<_>>().join(", ");
@@ -80,6 +85,10 @@ fn write_folder(folder: &Path, files: &[(&str, String)]) -> io::Result<()> {
         file.write_all(text.as_bytes())
     };
     files.iter().try_for_each(write).inspect_err(|_| drop(fs::remove_dir_all(folder)))
+}
+
+fn resolves(host: &Host) -> bool {
+    host.with_port(1).to_string().to_socket_addrs().is_ok()
 }
 
 fn cluster_name(folder: &Path) -> &str {

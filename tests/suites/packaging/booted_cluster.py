@@ -43,8 +43,12 @@ def set_up(db1, db2, db3, api):
     db2.does("db2 joins", "node/install --zone b")
     db3.does("db3 joins", "node/install --zone=c")
     db1.does("the cluster is healthy", STATUS)
+    mistype = "cp -r gateway wrong; sed -i 's/^node-password = \"/&x/' wrong/cerializer.toml"
+    refusal = api.run(f"{mistype}; wrong/install")
+    checks.holds("a wrong password fails", refusal.returncode and "password" in refusal.stdout)
     api.does("the gateway starts", "gateway/install")
-    db1.soon("REST takes a key", f"{REST} -X PUT -d hello && echo stored", "stored")
+    db1.does("REST takes a key", f"{REST} -X PUT -d hello")
+    db2.soon("a node has it", f"piccolo call {CONFIG} GET greeting", "hello")
     api.does("it is backed up", f"backup/install; {RESTORE} --check")
     api.soon("a backup is scheduled", "systemctl list-timers", "piccolo-backup.service")
 

@@ -2,7 +2,7 @@
 Prometheus, and the Python that has redis-py.
 
 Each machine has its own name, network, /etc, /var, /run and home. Scripts stand in for ssh, scp and
-systemctl, and /etc/hosts for DNS.
+systemctl and journalctl, and /etc/hosts for DNS.
 
   python3 -m tests.suites.packaging.three_machines
 """
@@ -46,7 +46,7 @@ SYSTEMCTL = """
 case "$*" in
   "enable --now "*.timer) test -f /etc/systemd/system/$3 ;;
   "enable "*) test -f /etc/systemd/system/$2.service ;;
-  daemon-reload) ;;
+  daemon-reload | "show "*) ;;
   "restart "*)
     while ! systemctl is-failed --quiet $2; do kill $(cat /run/$2.pid); sleep 0.5; done
     variables=$(cat /run/systemd/system/$2.service.d/* 2>/dev/null | sed -n 's/^Environment=//p')
@@ -56,6 +56,9 @@ case "$*" in
   "start "*) sh -e /lab/$2.service ;;
   *) exit 1 ;;
 esac
+"""
+JOURNALCTL = """
+cat /var/log/cerializer /var/log/piccolo 2>/dev/null || true
 """
 
 
@@ -94,7 +97,12 @@ def install() -> None:
     shell(f"{steps}install target/release/loadgen /usr/local/bin/; mkdir /lab")
     for unit in Path("/etc/systemd/system").glob("*.service"):
         Path("/lab", unit.name).write_text(units.script(unit))
-    for name, script in {"ssh": SSH, "scp": SCP, "systemctl": SYSTEMCTL}.items():
+    for name, script in {
+        "ssh": SSH,
+        "scp": SCP,
+        "systemctl": SYSTEMCTL,
+        "journalctl": JOURNALCTL,
+    }.items():
         Path("/usr/local/bin", name).write_text(f"#!/bin/sh{script}")
         Path("/usr/local/bin", name).chmod(0o755)
 
