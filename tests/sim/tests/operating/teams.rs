@@ -144,6 +144,7 @@ fn restarts_and_an_outage_change_no_team() {
             let before = teams(world);
             join(world, host);
             let after = teams(world);
+            assert_eq!(after.len(), host + 1, "every member has a team");
             assert!(before.iter().all(|(name, team)| after[name] == *team), "{after:?}");
         }
         let before = teams(world);

@@ -56,7 +56,12 @@ fn voters(world: &mut World, host: usize) -> String {
 fn a_team_hands_over_its_votes_before_it_exits() {
     for_seeds("a_team_hands_over_its_votes_before_it_exits", SEEDS, |seed| {
         let world = &mut cluster(seed, "", 6);
-        stop(world, &[0, 1, 2]);
+        // The slots then move sooner than the votes, which the new voters must store.
+        (3..6).for_each(|host| world.drive(host).set_failing(true));
+        (0..3).for_each(|host| world.terminate(host));
+        world.run(4 * SECOND);
+        (3..6).for_each(|host| world.drive(host).set_failing(false));
+        world.drain(&[0, 1, 2]);
         assert_eq!(voters(world, 3), "345");
         world.kill(3);
         assert_serves(world, 4);
