@@ -117,8 +117,11 @@ impl NodeState {
         let retired = gossip.members().filter(|it| retirements.is_retired(it));
         gossip.set_retired(retired.map(|it| it.id).collect());
         gossip.set_own_retirement(self.last_tick, !retirements.is_full_member(gossip.me()));
-        if std::mem::take(&mut retirements.has_new_records)
-            && self.members().all(|it| it.state.is_live() || !self.counts_toward_majority(it))
+        let has_new_records = std::mem::take(&mut retirements.has_new_records);
+        let was_present =
+            |it: &Member| it.state.is_live() && !self.majority_tracker.has_missed(it.id);
+        if has_new_records
+            && self.members().all(|it| was_present(it) || !self.counts_toward_majority(it))
         {
             // Only the retired members were missing, so there is no other side of a partition.
             self.majority_tracker.skip_hold_down();

@@ -206,7 +206,8 @@ impl Node {
             // No member is absent, so there can be no other side of a partition.
             self.state.majority_tracker.skip_hold_down();
         }
-        let majority = self.state.majority_tracker.observe(now, seen);
+        let missing = majority::missing_members(&self.state);
+        let majority = self.state.majority_tracker.observe(now, seen, &missing);
         gone.extend(&over);
         // Ignore the reports of dead members: they are stale when those come back.
         let is_live =
