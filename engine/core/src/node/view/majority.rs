@@ -21,7 +21,7 @@ pub(crate) struct Majority {
     /// A majority does not count before this time.
     hold_down_until: Moment,
     /// Whether a majority is seen now.
-    sees_majority: bool,
+    is_seen: bool,
     /// The members that were missing while no majority was seen, since one last counted.
     missed: BTreeSet<NodeId>,
 }
@@ -36,13 +36,13 @@ impl Majority {
         } else if now >= self.hold_down_until {
             self.missed.clear();
         }
-        self.sees_majority = sees_majority;
+        self.is_seen = sees_majority;
         sees_majority && now >= self.hold_down_until
     }
 
     /// Whether a majority is seen now, even if not yet for long enough.
     pub(crate) fn sees_majority_now(&self) -> bool {
-        self.sees_majority
+        self.is_seen
     }
 
     /// Whether a member was missing while no majority was seen. If it is live again, this node was
